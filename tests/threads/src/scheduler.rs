@@ -27,7 +27,8 @@ pub fn preempt() {
     shuttle::thread::sleep(Duration::ZERO);
 }
 
-/// Holds a task back for many steps at once. A race needs that, and a uniform choice rarely does it.
+/// Holds a task back for many steps at once. A race needs that, and a uniform choice rarely does
+/// it.
 pub struct Laggards {
     mode: Mode,
     /// The mean number of steps for which a task runs before it is held back.

@@ -21,7 +21,8 @@ struct Checks {
 
 thread_local!(static CHECKS: RefCell<Checks> = RefCell::default());
 
-/// Runs the scenario with `SCALE` times this many seeds, from `SEED` on. Panics at the first failure.
+/// Runs the scenario with `SCALE` times this many seeds, from `SEED` on. Panics at the first
+/// failure.
 pub fn search<F: Future + 'static>(seeds: u64, scenario: fn() -> F) {
     let first = variable("SEED", 0);
     for seed in first..first + seeds * variable("SCALE", 1) {

@@ -118,9 +118,10 @@ pub(super) struct ExecArguments {
     /// --address or without --partitions
     ///
     /// With --partitions and true, the worker keeps working for a quarter of an interval, and the
-    /// others then take its partitions almost at once. With false, it releases them immediately, and
-    /// they stay reserved for a successor for half an interval. Use false in a Kubernetes stateful
-    /// set. Without --partitions, true waits up to half an interval for a successor to start.
+    /// others then take its partitions almost at once. With false, it releases them immediately,
+    /// and they stay reserved for a successor for half an interval. Use false in a Kubernetes
+    /// stateful set. Without --partitions, true waits up to half an interval for a successor to
+    /// start.
     #[arg(long, value_name = "BOOL")]
     announced_stop: Option<bool>,
     /// With --partitions, place partitions by load and weight, and move them away from a program

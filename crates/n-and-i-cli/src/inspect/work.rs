@@ -63,8 +63,8 @@ impl Work {
     }
 
     /// Counters only tell how many workers have registered. While that number changes, workers
-    /// keep those tasks on which two intervals agree. A worker whose replies come too late is counted
-    /// too, although it gets no lease.
+    /// keep those tasks on which two intervals agree. A worker whose replies come too late is
+    /// counted too, although it gets no lease.
     fn of_counters(report: &Report, state: State) -> Self {
         let is_deserted = report.closed.last().is_some_and(|closed| closed.count == 0);
         if is_deserted {

@@ -1,5 +1,5 @@
-//! The programs that were new in `b2d9f061` work with the current code. Its own builds are tested in
-//! `tests/balancing` and in `tests/e2be5b0/rolling_update.rs`.
+//! The programs that were new in `b2d9f061` work with the current code. Its own builds are tested
+//! in `tests/balancing` and in `tests/e2be5b0/rolling_update.rs`.
 #![cfg(unix)]
 
 mod core_loop;

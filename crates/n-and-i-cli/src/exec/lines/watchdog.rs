@@ -1,8 +1,8 @@
 //! Decides when a program that has promised to send `alive` messages counts as hung. Sans-IO.
 //!
 //! The watchdog serves progress, not exclusivity. So it is no part of the
-//! [machine's deadline](super::machine::Machine::deadline), which the supervisor enforces even while
-//! this process is paused and reads no messages.
+//! [machine's deadline](super::machine::Machine::deadline), which the supervisor enforces even
+//! while this process is paused and reads no messages.
 
 use std::time::Duration;
 
@@ -40,8 +40,9 @@ impl Watchdog {
     #[must_use]
     pub(super) fn poll_missed(&mut self, now: Instant) -> Option<Duration> {
         let Self::Armed { period, due, checked_at } = self else { return None };
-        // If this check is a whole tick late, `exec` itself was paused, as in a frozen container. The
-        // program may have been paused too, or its message may be unread. So it gets a fresh period.
+        // If this check is a whole tick late, `exec` itself was paused, as in a frozen container.
+        // The program may have been paused too, or its message may be unread. So it gets a fresh
+        // period.
         if now.saturating_duration_since(*checked_at) > 2 * tick(*period) {
             *due = now.saturating_add(*period);
         }

@@ -146,7 +146,7 @@ async fn a_worker_with_slow_requests_does_not_evict_another_early() {
         pass(0.25 * f64::from(phase / 5)).await;
         let cut_off = run_each(join(cut_link.clone(), partitions(4)));
         pass(25.0 + 0.25 * f64::from(phase % 5)).await;
-        let held = permit(&cut_off, cut_off.status().partitions[0].try_into().unwrap()).await;
+        let held = permit(&cut_off, cut_off.status().partitions[0]).await;
 
         slow_link.slow_for(2.5, 2.0).await;
         cut_link.cut();
