@@ -14,6 +14,8 @@ const MAX_BACKOFF = 60;
 const LOAD_TIMEOUT = 60;
 // Node fires a longer timer at once.
 const LONGEST_TIMER = 2_000_000;
+// All tasks share this reason, because creating thousands of errors would delay a release.
+const ABORTED = AbortSignal.abort().reason;
 
 /** @typedef {number | bigint | string} Key */
 /**
@@ -41,6 +43,7 @@ const LONGEST_TIMER = 2_000_000;
 export async function runTasks(load, work, { reloadEvery = 5, watchdog = 30 } = {}) {
   const path = process.env.N_AND_I_SOCKET;
   if (!path) throw new Error("N_AND_I_SOCKET is not set: run this program with n-and-i exec --socket");
+  if (typeof work !== "function") throw new TypeError(`work is ${inspect(work)}, must be an async function`);
   checkSeconds("reloadEvery", reloadEvery);
   if (watchdog !== null) checkSeconds("watchdog", watchdog);
 
@@ -142,7 +145,7 @@ class Partition {
   reconcile(wanted = new Set()) {
     if (this.isStopping) return;
     for (const [key, { controller }] of this.running) {
-      if (!wanted.has(key)) controller.abort();
+      if (!wanted.has(key)) controller.abort(ABORTED);
     }
     for (const key of wanted) {
       // If a key returns while its old task is still stopping, a later load starts it.
@@ -168,12 +171,19 @@ class Partition {
     let backoff = FIRST_BACKOFF;
     while (!signal.aborted) {
       const began = performance.now();
+      // Each attempt has its own signal, so that what it has tied to that signal ends before the next one.
+      const attempt = new AbortController();
+      const abort = () => attempt.abort(ABORTED);
+      signal.addEventListener("abort", abort);
       try {
-        await this.work(key, { signal, token: this.token });
+        await this.work(key, { signal: attempt.signal, token: this.token });
       } catch (error) {
         const isAbort = signal.aborted && error instanceof Error && error.name === "AbortError";
         if (!isAbort) console.error("task %o failed:", key, error);
       }
+      signal.removeEventListener("abort", abort);
+      abort();
+      if (signal.aborted) return;
       if (performance.now() - began > 1000 * MAX_BACKOFF) backoff = FIRST_BACKOFF;
       await pause(backoff * (1 + Math.random() / 2), signal);
       backoff = Math.min(2 * backoff, MAX_BACKOFF);
@@ -195,6 +205,7 @@ async function loadByPartition(load) {
     const loading = Promise.resolve(load());
     loading.then(resolve, reject).finally(() => clearTimeout(timer));
   });
+  if (typeof keys === "string") throw new TypeError(`load returned ${inspect(keys)}, must return an array of keys`);
   /** @type {Map<number, Set<K>>} */
   const byPartition = new Map();
   let ownerless;

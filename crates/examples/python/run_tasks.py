@@ -4,12 +4,15 @@ Copy this file into your project. It needs Python 3.11, and only the standard li
 """
 
 import asyncio
+import contextvars
 import hashlib
 import inspect
 import json
 import logging
+import math
 import os
 import random
+import threading
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Generic, TypeVar
@@ -23,6 +26,7 @@ Work = Callable[[Key, int], Awaitable[object]]
 FIRST_BACKOFF = 1
 MAX_BACKOFF = 60
 LOAD_TIMEOUT = 60
+CLEANUP_TIME = 5
 
 log = logging.getLogger("n_and_i")
 
@@ -34,7 +38,8 @@ async def run_tasks(load: Load[Key], work: Work[Key], *, reload_every: float = 5
     every `reload_every` seconds. An error in its first call is raised. After a later one, the previous keys stay.
 
     `work` is cancelled when its key moves or is removed, and must not leave anything running: for threads, use
-    `to_thread` of this module. If it raises or returns, it is restarted with backoff.
+    `to_thread` of this module. It is cancelled again after `CLEANUP_TIME`. If it raises or returns while it owns its
+    key, it is restarted with backoff.
 
     If the event loop hangs for `watchdog` seconds, `exec` restarts the program. Pass `None` to use a debugger.
     """
@@ -42,11 +47,20 @@ async def run_tasks(load: Load[Key], work: Work[Key], *, reload_every: float = 5
         raise RuntimeError("N_AND_I_SOCKET is not set: run this program with n-and-i exec --socket")
     if not reload_every > 0:
         raise ValueError(f"reload_every is {reload_every!r}, must be above 0")
-    if watchdog is not None and not watchdog > 0:
-        raise ValueError(f"watchdog is {watchdog!r}, must be above 0, or None")
+    if watchdog is not None and not 0 < watchdog < math.inf:
+        raise ValueError(f"watchdog is {watchdog!r}, must be finite and above 0, or None")
+    try:
+        inspect.signature(work, follow_wrapped=False).bind("key", "token")
+    except TypeError:
+        raise TypeError(f"work is {work!r}, must be an async function of a key and a token") from None
 
     # Load first, because the worker joins its group as soon as the program connects.
-    keys = await _load_by_partition(load)
+    try:
+        keys = await _load_by_partition(load)
+    except Exception as error:
+        # In a background task, nobody might ever see the exception.
+        log.error("loading keys failed, so the worker does not start: %r", error)
+        raise
     lines, replies = await asyncio.open_unix_connection(os.environ["N_AND_I_SOCKET"])
     async with asyncio.TaskGroup() as tasks:
         worker = _Worker(keys, work, replies, tasks)
@@ -77,13 +91,23 @@ def partition_of(key: int | str, count: int) -> int:
 
 async def to_thread(function: Callable[..., Result], /, *args: object, **kwargs: object) -> Result:
     """Like `asyncio.to_thread`, but a cancellation waits for the thread, which would otherwise outlive the lease."""
-    call = asyncio.create_task(asyncio.to_thread(function, *args, **kwargs))
+    # Either the thread or a cancellation takes this lock. So a call that is still queued never starts.
+    claim = threading.Lock()
+
+    def run() -> Result:
+        if not claim.acquire(blocking=False):
+            raise asyncio.CancelledError
+        return function(*args, **kwargs)
+
+    call = asyncio.get_running_loop().run_in_executor(None, contextvars.copy_context().run, run)
     cancellation = None
     while not call.done():
         try:
             await asyncio.wait([call])
         except asyncio.CancelledError as error:
             cancellation = error
+            if claim.acquire(blocking=False):
+                call.cancel()
     if cancellation is not None:
         raise cancellation
     return call.result()
@@ -94,6 +118,8 @@ async def _load_by_partition(load: Load[Key]) -> dict[int, set[Key]]:
     async with asyncio.timeout(LOAD_TIMEOUT):
         loaded = load()
         keys = await loaded if inspect.isawaitable(loaded) else loaded
+    if isinstance(keys, str) or not isinstance(keys, Iterable):
+        raise TypeError(f"load returned {keys!r}, must return a list or another iterable of keys")
     by_partition: dict[int, set[Key]] = {}
     for key in keys:
         by_partition.setdefault(partition_of(key, count), set()).add(key)
@@ -108,13 +134,23 @@ class _KeyTask:
 
     def __init__(self, work: Work[Key], key: Key, token: int) -> None:
         self.is_stopping = False
-        self.task = asyncio.create_task(self._run(work, key, token))
+        self.task = asyncio.create_task(self._run(work, key, token), name=repr(key))
 
     def stop(self) -> None:
-        # A second cancellation would cut the work's cleanup short.
+        # A second cancellation at once would cut the work's cleanup short.
         if not self.is_stopping:
             self.is_stopping = True
-            self.task.cancel()
+            self._cancel()
+
+    def _cancel(self) -> None:
+        self.task.cancel()
+        # Even correct work can miss a cancellation: `asyncio.wait_for` of Python 3.11 sometimes swallows one.
+        asyncio.get_running_loop().call_later(CLEANUP_TIME, self._cancel_again)
+
+    def _cancel_again(self) -> None:
+        if not self.task.done():
+            log.warning("task %s has not ended, and is cancelled again", self.task.get_name())
+            self._cancel()
 
     async def _run(self, work: Work[Key], key: Key, token: int) -> None:
         backoff = FIRST_BACKOFF
@@ -189,7 +225,10 @@ class _Worker(Generic[Key]):
             await asyncio.sleep(period)
             try:
                 self.keys = await _load_by_partition(load)
-            except Exception:
+            except (Exception, asyncio.CancelledError):
+                # Unless we are ending, a cancellation comes from something that `load` has awaited.
+                if self.replies.is_closing():
+                    return
                 log.exception("loading keys failed, so the previous ones stay")
             for partition in self.tokens:
                 self.reconcile(partition)

@@ -16,6 +16,7 @@ async function work(key, { signal, token }) {
   console.log(`start ${key} ${token}`);
   try {
     if (key === "fails") throw new Error("a bad account");
+    if (key === "slow") console.log("waits for the gate");
     while (key === "hangs" && !existsSync("gate")) block();
     while (key === "slow" && !existsSync("gate")) await sleep(20);
     if (!signal.aborted) await once(signal, "abort");

@@ -4,6 +4,8 @@ import asyncio
 import json
 import os
 import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 
 from run_tasks import run_tasks, to_thread
@@ -14,6 +16,7 @@ async def load() -> list[int | str]:
 
 
 def wait_for_gate() -> None:
+    print("waits for the gate\n", end="", flush=True)
     while not Path("gate").exists():
         time.sleep(0.02)
 
@@ -27,12 +30,18 @@ async def work(key: int | str, token: int) -> None:
             wait_for_gate()
         if key == "slow":
             await to_thread(wait_for_gate)
+        if key == "queued":
+            await to_thread(print, "queued call runs", flush=True)
+        if key == "deaf":
+            with suppress(asyncio.CancelledError):
+                await asyncio.Event().wait()
         await asyncio.Event().wait()
     finally:
         print(f"stop {key} {token}", flush=True)
 
 
 async def main() -> None:
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
     try:
         await run_tasks(load, work, reload_every=0.1, watchdog=json.loads(os.environ["WATCHDOG"]))
     except ExceptionGroup:

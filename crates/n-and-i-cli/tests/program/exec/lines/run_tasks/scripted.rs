@@ -95,7 +95,7 @@ fn a_partition_is_released_only_when_its_tasks_have_ended() {
         |kind, partition| json!({"type": kind, "partition": partition, "id": partition + 9});
     for language in LANGUAGES {
         let mut owner = Owner::start(language, &json!(["slow", quick]), None);
-        owner.program.wait_for("start slow");
+        owner.program.wait_for("waits for the gate");
         // A task that is already stopping, because its key was removed, counts too.
         owner.files.write("keys", &json!([quick, "new"]));
         owner.program.wait_for("start new");
@@ -129,4 +129,22 @@ fn a_healthy_program_keeps_saying_that_it_is_alive() {
             assert_eq!(owner.reply(), Some(json!({"type": "alive", "within_seconds": 1})));
         }
     }
+}
+
+/// The key `deaf` swallows one cancellation, and `queued` waits for the thread that `slow` uses.
+#[test]
+fn python_stops_tasks_that_miss_a_cancellation_or_wait_for_a_thread() {
+    let [python, _] = LANGUAGES;
+    let owner = Owner::start(python, &json!(["slow", "deaf"]), None);
+    owner.program.wait_for("waits for the gate");
+    owner.program.wait_for("start deaf");
+    owner.files.write("keys", &json!(["slow", "queued"]));
+    owner.program.wait_for("start queued");
+    owner.files.write("keys", &json!(["slow"]));
+    owner.program.wait_for("stop queued");
+
+    owner.files.open_gate();
+    owner.program.wait_for_error("task 'deaf' has not ended");
+    owner.program.wait_for("stop deaf");
+    assert_eq!(count(&owner.program.stdout(), "queued call runs"), 0);
 }
