@@ -47,6 +47,8 @@ pub(crate) fn probe<S: Site>(row: &Row<S>, subject: &Subject) {
     let caller = Caller { registry, executor, gives_up: expected.allows(Class::GivenUp) };
     if !row.made_while_broken {
         caller.call_until_success(&group("before"));
+        // A client that connected only after the fault would escape one that hits open connections.
+        eventually("the pool is connected", || caller.registry.is_pool_connected().then_some(()));
         (row.break_it)(&mut site);
         // A client that has not yet noticed a closed connection cannot tell whether a call arrived.
         caller.executor.handle_pending_io();

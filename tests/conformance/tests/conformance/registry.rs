@@ -3,6 +3,8 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use fred::clients::{Client, Pool};
+use fred::interfaces::ClientLike;
 use n_and_i::{
     Group, HandOff, HandOffReply, Left, Registered, RegistrationError, Registry, Request, WorkerId,
     partitions,
@@ -15,7 +17,11 @@ type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Wraps a registry whose type is chosen at run time, so that the rows need not be generic.
 #[derive(Clone)]
-pub(crate) struct AnyRegistry(Arc<dyn Erased>);
+pub(crate) struct AnyRegistry {
+    inner: Arc<dyn Erased>,
+    /// The clients of a fred pool, each of which connects in its own time.
+    pool: Vec<Client>,
+}
 
 trait Erased: Send + Sync {
     fn register<'a>(&'a self, request: Request<'a>) -> Boxed<'a, Outcome>;
@@ -83,29 +89,38 @@ impl<R: Registry> Erased for R {
 impl AnyRegistry {
     /// Erases the type of `registry`.
     pub(crate) fn new<R: Registry>(registry: R) -> Self {
-        Self(Arc::new(registry))
+        Self { inner: Arc::new(registry), pool: Vec::new() }
+    }
+
+    pub(crate) fn with_pool(self, pool: &Pool) -> Self {
+        Self { pool: pool.clients().to_vec(), ..self }
+    }
+
+    /// Returns whether all clients of its pool are connected, if it has one.
+    pub(crate) fn is_pool_connected(&self) -> bool {
+        self.pool.iter().all(Client::is_connected)
     }
 }
 
 impl Registry for AnyRegistry {
     async fn register(&self, request: Request<'_>) -> Outcome {
-        self.0.register(request).await
+        self.inner.register(request).await
     }
 
     fn kind(&self) -> &'static str {
-        self.0.kind()
+        self.inner.kind()
     }
 
     fn recognizes_repeats(&self) -> bool {
-        self.0.recognizes_repeats()
+        self.inner.recognizes_repeats()
     }
 
     fn keeps_places(&self) -> bool {
-        self.0.keeps_places()
+        self.inner.keeps_places()
     }
 
     fn keeps_leases(&self) -> bool {
-        self.0.keeps_leases()
+        self.inner.keeps_leases()
     }
 
     async fn lease(
@@ -113,7 +128,7 @@ impl Registry for AnyRegistry {
         group: &Group,
         request: partitions::Request,
     ) -> Result<partitions::Answer, RegistrationError> {
-        self.0.lease(group, request).await
+        self.inner.lease(group, request).await
     }
 
     async fn hand_off(
@@ -122,10 +137,10 @@ impl Registry for AnyRegistry {
         worker: WorkerId,
         message: HandOff,
     ) -> Result<HandOffReply, RegistrationError> {
-        self.0.hand_off(group, worker, message).await
+        self.inner.hand_off(group, worker, message).await
     }
 
     async fn release(&self, group: &Group, worker: WorkerId, left: Left) {
-        self.0.release(group, worker, left).await;
+        self.inner.release(group, worker, left).await;
     }
 }

@@ -203,7 +203,8 @@ impl Client {
             Self::FredPool => {
                 let pool = fred(endpoint).build_pool(2).expect("a well-formed configuration");
                 drop(pool.connect());
-                AnyRegistry::new(FredRegistry::new(pool).expect("a suitable configuration"))
+                let registry = FredRegistry::new(pool.clone()).expect("a suitable configuration");
+                AnyRegistry::new(registry).with_pool(&pool)
             }
             Self::RedisCluster => {
                 let Address::Cluster(ports) = &endpoint.address else { panic!("no cluster") };
