@@ -51,6 +51,8 @@ async fn grace_period(connection: &Arc<Connection>) -> bool {
     let accepted = loop {
         tokio::select! {
             () = sleep_until(next_attempt) => {
+                // If this task holds the last reference, the registry has been dropped. Without
+                // this check, it would keep connecting for as long as the server is away.
                 if Arc::strong_count(connection) == 1 {
                     return false;
                 }

@@ -338,21 +338,16 @@ impl Reporter<'_> {
         let reason = owned.err().map_or("granted", Reason::as_str);
         // A worker that is starting has nothing to add to the event `discover started`.
         if reason != Reason::Starting.as_str() {
-            let group = self.0.name();
-            let worker = self.0.worker_name();
-            let gained = self.partitions_only_in(owned.ok(), before);
-            let lost = self.partitions_only_in(before, owned.ok());
-            let before = describe(before);
-            let owned = describe(owned.ok());
+            // The macro evaluates its fields only if the event is enabled.
             tracing::info!(
                 target: TARGET,
-                group,
-                worker,
-                before,
-                owned,
+                group = self.0.name(),
+                worker = self.0.worker_name(),
+                before = describe(before),
+                owned = describe(owned.ok()),
                 reason,
-                gained,
-                lost,
+                gained = self.partitions_only_in(owned.ok(), before),
+                lost = self.partitions_only_in(before, owned.ok()),
                 "tasks changed"
             );
         }
