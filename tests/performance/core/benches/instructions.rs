@@ -1,38 +1,39 @@
-//! Counts the instructions that the core executes for each typical event of a worker, with
-//! Valgrind's Callgrind. The counts do not depend on the machine's load. `.ci/run instructions`
-//! checks the limits.
-
-#![expect(missing_docs, reason = "of what gungraun's macros make")]
+//! Counts the instructions that the core executes for each typical event of a worker, and fails if
+//! one exceeds its budget. `.ci/run instructions` runs this program.
 
 use std::hint::black_box;
+use std::process::ExitCode;
 
-use gungraun::{
-    Callgrind, EventKind, LibraryBenchmarkConfig, library_benchmark, library_benchmark_group, main,
-};
+use n_and_i_performance_budgets::{Operation, counted};
 use n_and_i_performance_core::Cycle;
 
-/// The limits are what Rust 1.95 needs on x86-64, plus 10 %. If another compiler needs more, set
-/// them to its counts plus 10 %.
-fn at_most(instructions: u64) -> LibraryBenchmarkConfig {
-    let mut callgrind = Callgrind::with_args(["cache-sim=no"]);
-    callgrind.hard_limits([(EventKind::Ir, instructions)]);
-    LibraryBenchmarkConfig::default().tool(callgrind).clone()
+const REPETITIONS: u32 = 100;
+
+const OPERATIONS: [Operation; 6] = [
+    event("registration", 1_240, || replay(Cycle::registration)),
+    event("pair-changes", 1_410, || replay(Cycle::pair_changes)),
+    event("pair-agrees", 1_340, || replay(Cycle::pair_agrees)),
+    event("failure-and-retry", 1_690, || replay(Cycle::failure_and_retry)),
+    event("expiry", 355, || replay(Cycle::expiry)),
+    event("idle-wake-up", 133, || replay(Cycle::idle_wake_up)),
+];
+
+fn main() -> ExitCode {
+    n_and_i_performance_budgets::run(&OPERATIONS, env!("CARGO_TARGET_TMPDIR"))
 }
 
-// The cycle is boxed, so that moving it in and out adds nothing to the count.
-#[library_benchmark(setup = Box::new)]
-#[bench::registration(args = (Cycle::registration()), config = at_most(1_270))]
-#[bench::pair_changes(args = (Cycle::pair_changes()), config = at_most(1_440))]
-#[bench::pair_agrees(args = (Cycle::pair_agrees()), config = at_most(1_370))]
-#[bench::failure_and_retry(args = (Cycle::failure_and_retry()), config = at_most(1_870))]
-#[bench::expiry(args = (Cycle::expiry()), config = at_most(375))]
-#[bench::idle_wake_up(args = (Cycle::idle_wake_up()), config = at_most(150))]
-fn core(mut cycle: Box<Cycle>) -> Box<Cycle> {
-    cycle.run(|output| {
-        black_box(output);
+const fn event(name: &'static str, budget: u32, run: fn()) -> Operation {
+    Operation { name, run, repetitions: REPETITIONS, budget, baseline: None }
+}
+
+fn replay(record: fn() -> Cycle) {
+    // A replay changes the machine, so each repetition needs its own.
+    let mut cycles: Vec<Cycle> = (0..REPETITIONS).map(|_| record()).collect();
+    counted(&mut || {
+        for cycle in &mut cycles {
+            cycle.run(|output| {
+                black_box(output);
+            });
+        }
     });
-    cycle
 }
-
-library_benchmark_group!(name = all, benchmarks = core);
-main!(library_benchmark_groups = all);

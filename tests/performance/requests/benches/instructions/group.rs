@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use n_and_i::{Config, Partitions};
+use n_and_i_performance_budgets::counted;
 use tokio::runtime::{Builder, Runtime};
 
 /// So long that no renewal falls into a count.
@@ -10,6 +11,12 @@ const INTERVAL: Duration = Duration::from_secs(600);
 
 pub(crate) fn runtime() -> Runtime {
     Builder::new_current_thread().enable_all().start_paused(true).build().expect("a runtime")
+}
+
+/// Runs `work`. Only the instructions inside this call count, including those of spawned tasks.
+pub(crate) fn count(runtime: &Runtime, work: impl Future<Output = ()>) {
+    let mut work = Some(work);
+    counted(&mut || runtime.block_on(work.take().expect("it is called once")));
 }
 
 pub(crate) fn config(partitions: u32) -> Config<Partitions> {

@@ -14,8 +14,7 @@ use n_and_i_tower::ForwardLayer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::callgrind::count;
-use crate::group;
+use crate::group::{self, count};
 
 const CONNECTIONS: u32 = 16;
 const ROUNDS: u32 = 100;

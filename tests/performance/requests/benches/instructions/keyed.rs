@@ -8,8 +8,7 @@ use n_and_i::{KeyedState, Save, SaveError, Storage};
 use n_and_i_tokio::TestRegistry;
 use tokio::runtime::Runtime;
 
-use crate::callgrind::count;
-use crate::group;
+use crate::group::{self, count};
 
 /// Each operation makes one call for each key.
 pub(crate) const KEYS: u32 = 5_000;

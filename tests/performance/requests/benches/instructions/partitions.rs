@@ -9,8 +9,7 @@ use n_and_i_tokio::TestRegistry;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use crate::callgrind::count;
-use crate::group;
+use crate::group::{self, count};
 
 pub(crate) const REQUESTS_PER_PARTITION: u32 = 4;
 

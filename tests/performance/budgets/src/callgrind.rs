@@ -5,30 +5,21 @@ use std::path::Path;
 use std::process::Command;
 use std::{env, fs};
 
-use tokio::runtime::Runtime;
-
 /// Makes this program run the operation whose name follows.
 pub(crate) const RUN_FLAG: &str = "--run";
 
-/// Runs `work`. Only the instructions inside this call count, including those of spawned tasks.
-pub(crate) fn count(runtime: &Runtime, work: impl Future<Output = ()>) {
-    let mut work = Some(work);
-    counted(&mut || runtime.block_on(work.take().expect("it is called once")));
-}
-
-/// Callgrind finds this function by its name.
+/// Runs `work`. Callgrind finds this function by its name, and counts only what happens inside.
 #[inline(never)]
-fn counted(work: &mut dyn FnMut()) {
+pub fn counted(work: &mut dyn FnMut()) {
     black_box(work)();
     // Prevents a tail call, which would leave this function before the work is done.
     black_box(());
 }
 
-/// Returns the instructions of all repetitions of an operation. Leaves the profile in
-/// `target/tmp/NAME.callgrind`, for `callgrind_annotate`.
-pub(crate) fn instructions_of(name: &str) -> Result<f64, String> {
+/// Returns the instructions of all repetitions of an operation.
+pub(crate) fn instructions_of(name: &str, profiles: &str) -> Result<f64, String> {
     let program = env::current_exe().map_err(|error| format!("this program is gone: {error}"))?;
-    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}.callgrind"));
+    let path = Path::new(profiles).join(format!("{name}.callgrind"));
     let status = Command::new("valgrind")
         .args(["--quiet", "--tool=callgrind", "--collect-atstart=no"])
         .arg(concat!("--toggle-collect=", module_path!(), "::counted"))
