@@ -5,7 +5,9 @@
 //! number by binding the UDP port, and leaves the TCP port to its server.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
-use std::net::{TcpListener, UdpSocket};
+use std::net::{SocketAddr, UdpSocket};
+
+use socket2::{Domain, Socket, Type};
 
 /// The first port to use. The range lies below the ephemeral ports, or a client could get the port
 /// of a server that is down for a while. Cluster nodes also use their port plus 10000.
@@ -31,8 +33,14 @@ impl Port {
     }
 
     fn of(number: u16) -> Option<Self> {
-        let claim = UdpSocket::bind(("127.0.0.1", number)).ok()?;
-        TcpListener::bind(("127.0.0.1", number)).ok()?;
+        let address = SocketAddr::from(([127, 0, 0, 1], number));
+        let claim = UdpSocket::bind(address).ok()?;
+        // If another thread starts a process now, that process keeps the probe open until it calls
+        // `exec`. A listening probe would then block the port's server. On Linux, one that is only
+        // bound does not.
+        let probe = Socket::new(Domain::IPV4, Type::STREAM, None).ok()?;
+        probe.set_reuse_address(true).ok()?;
+        probe.bind(&address.into()).ok()?;
         Some(Self { number, _claim: claim })
     }
 
@@ -45,6 +53,7 @@ impl Port {
 #[cfg(test)]
 mod tests {
     use std::collections::HashSet;
+    use std::net::TcpListener;
     use std::thread;
 
     use super::Port;
@@ -53,6 +62,27 @@ mod tests {
     fn a_claimed_port_cannot_be_claimed_again_although_nobody_listens() {
         let port = Port::claim();
         assert!(Port::of(port.number()).is_none());
+    }
+
+    #[test]
+    fn a_port_with_a_listener_cannot_be_claimed() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        assert!(Port::of(listener.local_addr().unwrap().port()).is_none());
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_claimed_port_is_free_while_another_thread_starts_processes() {
+        let spawner = thread::spawn(|| {
+            for _ in 0..100 {
+                std::process::Command::new("true").status().unwrap();
+            }
+        });
+        while !spawner.is_finished() {
+            let port = Port::claim();
+            TcpListener::bind(("127.0.0.1", port.number())).expect("the port is free");
+        }
+        spawner.join().unwrap();
     }
 
     #[test]
