@@ -58,6 +58,9 @@ jobs:
           key: ${{ matrix.parts }}
           # Pull requests read the caches of main. Their own would only evict those.
           save-if: ${{ github.ref == 'refs/heads/main' }}
+      - name: Measure the releases again, instead of trusting their record
+        if: matrix.parts == 'comparison' && github.event_name == 'schedule'
+        run: rm tests/comparison/releases.tsv
       - run: .ci/run ${{ matrix.parts }}
 
   build:

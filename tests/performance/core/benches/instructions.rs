@@ -9,6 +9,7 @@ use n_and_i_performance_core::Cycle;
 
 const REPETITIONS: u32 = 100;
 
+/// [`Operation::budget`] says how to set a budget.
 const OPERATIONS: [Operation; 6] = [
     event("registration", 1_240, || replay(Cycle::registration)),
     event("pair-changes", 1_410, || replay(Cycle::pair_changes)),

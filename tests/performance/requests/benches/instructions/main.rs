@@ -17,6 +17,7 @@ use std::process::ExitCode;
 
 use n_and_i_performance_budgets::Operation;
 
+/// [`Operation::budget`] says how to set a budget.
 const OPERATIONS: [Operation; 9] = [
     Operation {
         name: "wait-among-25",
