@@ -126,7 +126,7 @@ impl Reporter<'_> {
         );
     }
 
-    /// Logs a failed read of who owns which partitions. Lookups keep answering from the cache.
+    /// Logs a failure to read the partitions' owners. Lookups keep answering from the cache.
     pub(crate) fn owners_not_refreshed(self, error: &impl ToString, attempt: u32) {
         let group = self.0.name();
         let error = printable(error);
