@@ -199,4 +199,4 @@ mixed_groups!(release_869f397, Build::Of869f397);
 mixed_groups!(release_e2be5b0, Build::OfE2be5b0);
 mixed_groups!(release_bbe39788, Build::OfBbe39788);
 mixed_groups!(release_bb351fdb, Build::OfBb351fdb);
-mixed_groups!(release_b2d9f061, Build::OfB2d9f061);
+mixed_groups!(release_0d7ad4a9, Build::Of0d7ad4a9);
