@@ -1,5 +1,5 @@
-//! Programs that were written for `exec` of `869f397` and `e2be5b0` work under the current one,
-//! with the command lines of those releases.
+//! Programs that were written for `exec` of earlier releases work under the current one, with the
+//! command lines of those releases.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -151,4 +151,34 @@ fn programs_on_a_socket_are_ready_and_keep_their_limits() {
     shut_down(&mut python);
     assert!(!ready_file.exists());
     shut_down(&mut node);
+}
+
+/// Returns the number of different devices that a program has polled.
+fn polled_devices(process: &Process) -> usize {
+    let polls = process.lines().into_iter().filter(|line| line.starts_with("poll device "));
+    polls.collect::<BTreeSet<_>>().len()
+}
+
+/// The files that users of `0d7ad4a9` copied, each with its example.
+#[test]
+#[ignore = "long run in real time"]
+fn copies_of_run_tasks_hand_their_keys_over_to_each_other() {
+    let python = "--socket -- python3 0d7ad4a9/device_poller.py";
+    let node = "--socket -- node 0d7ad4a9/device-poller.mjs";
+    let server = vacant_server_for("frozen");
+    let wait_for_all_devices = |process: &Process| {
+        eventually("all devices are polled", || (polled_devices(process) == 100).then_some(()));
+    };
+
+    let mut owner = exec(&server, python);
+    wait_for_all_devices(&owner);
+    for program in [node, python] {
+        let successor = exec(&server, program);
+        eventually("the owner releases devices", || (polled_devices(&successor) > 0).then_some(()));
+        shut_down(&mut owner);
+        assert!(!owner.says("killed"));
+        wait_for_all_devices(&successor);
+        owner = successor;
+    }
+    shut_down(&mut owner);
 }

@@ -1,8 +1,9 @@
-//! The programs that were new in `b2d9f061` work with the current code. Its own builds are tested
-//! in `tests/balancing` and in `tests/e2be5b0/rolling_update.rs`.
+//! The programs that were new in `b2d9f061` and `0d7ad4a9` work with the current code. Builds of
+//! the latter are tested in `tests/balancing` and in `tests/e2be5b0/rolling_update.rs`.
 #![cfg(unix)]
 
 mod core_loop;
+mod of_0d7ad4a9;
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
