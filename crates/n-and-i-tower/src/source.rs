@@ -12,6 +12,11 @@ use crate::error::{ForwardError, Miss};
 /// What guards local requests: [`Shards<S>`] gives handlers a [`Shard<S>`](n_and_i::Shard), and a
 /// [`Handle`] gives them an `Arc<`[`Permit`](n_and_i::Permit)`>`. With a [`KeyedState`], handlers
 /// need no guard: they call the state. Other crates cannot implement it.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a `Source`",
+    label = "expected a `Handle`, `Shards` or a `KeyedState`",
+    note = "with `Peers`, pass `peers.handle()`"
+)]
 pub trait Source: sealed::Locate {}
 
 impl<S: Send + 'static> Source for Shards<S> {}

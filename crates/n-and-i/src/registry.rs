@@ -78,6 +78,16 @@ pub(crate) use random::random;
 ///
 /// The driver drops the future after at most one interval. `not_after` rejects a request that
 /// arrives after that.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a `Registry`",
+    label = "expected a registry",
+    note = "for a `redis::Client`, pass `RedisRegistry::from_client(client)`",
+    note = "for a Redis URL, pass `RedisRegistry::connect(url).await?`",
+    note = "for a client or pool of fred, pass `FredRegistry::new(client)?`",
+    note = "for PostgreSQL, pass `PostgresRegistry::connect(&pool).await?`",
+    note = "with a `TestRegistry`, call `registry.discover(config)`",
+    note = "for a store of your own, implement `LeaseStore`"
+)]
 pub trait Registry: Send + Sync + 'static {
     /// Registers a worker in the current interval of the pairs protocol. The default returns a
     /// configuration error.

@@ -38,6 +38,11 @@ use n_and_i_core::{Instant, WorkerId};
 /// the crate `send_wrapper` with its feature `futures`. The wrapper panics if another thread polls
 /// or drops it, and the timer needs its runtime. So run the driver on one thread of that runtime,
 /// and await the worker's stream, leases and handles only there.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a `Runtime` of n-and-i",
+    label = "expected an adapter's runtime, such as `n_and_i_tokio::Tokio::new()`",
+    note = "`discover` of n-and-i-tokio, n-and-i-smol or n-and-i-async-std needs no runtime"
+)]
 pub trait Runtime: Send + Sync + 'static {
     /// Reads the clock that all deadlines are in. This is [`boot_time`] unless time is simulated.
     ///

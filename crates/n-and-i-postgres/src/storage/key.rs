@@ -24,6 +24,11 @@
 ///     }
 /// }
 /// ```
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a `PostgresKey`",
+    label = "expected a key that is an integer, a `String` or a `Uuid`",
+    note = "for a type of your own, implement `PostgresKey` and delegate to a field"
+)]
 pub trait PostgresKey {
     /// The type of the column `key`, as PostgreSQL prints it.
     const SQL_TYPE: &'static str;

@@ -27,6 +27,12 @@ const MAX_DESCRIBED: usize = 100;
 ///     }
 /// }
 /// ```
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a `Key`",
+    label = "expected an integer, text, bytes or a UUID",
+    note = "convert a `usize` to `u64`",
+    note = "for a type of your own, implement `Key` and delegate to a field"
+)]
 pub trait Key<Kind = ()> {
     /// Returns the key's partition in a group of `count` partitions. All workers must compute the
     /// same result.

@@ -49,6 +49,13 @@ use crate::registry::BoxError;
 /// | `idle_in_transaction_session_timeout` | an owner that freezes within a transaction blocks the next owner. Prefer a single statement |
 /// | a timeout on the pool's pings | connections that have gone silent fill the pool for ever |
 #[doc(alias("repository", "persistence"))]
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a `Storage`",
+    label = "expected a storage",
+    note = "for PostgreSQL, pass `PostgresStorage::connect(&pool, table).await?`",
+    note = "in a test, pass a `MemoryStorage`",
+    note = "for another database, implement `Storage`"
+)]
 pub trait Storage: Send + Sync + 'static {
     /// Identifies a value. It must also be a [`Key`](crate::Key), which determines its partition.
     type Key: Clone + Eq + Hash + Send + Sync + 'static;

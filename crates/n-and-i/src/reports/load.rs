@@ -14,6 +14,10 @@ use crate::log_target::TARGET;
 
 /// An amount of work for [`record_load`](crate::Partition::record_load): an integer, a float, or a
 /// [`Duration`], which counts in seconds.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a `Load`",
+    label = "expected an integer, a float or a `Duration`"
+)]
 pub trait Load {
     /// Returns the amount, in the unit that the whole group uses.
     fn amount(self) -> f64;
