@@ -1,4 +1,5 @@
 //! Keeps a TCP connection open for each of four mailboxes, and acknowledges the lines that arrive.
+//! The server must first answer the line `WATCH <id>` with `OK`.
 //!
 //! ```sh
 //! MAIL_SERVER=127.0.0.1:4000 cargo run --example mailboxes

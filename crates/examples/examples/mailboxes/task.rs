@@ -14,9 +14,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 /// Keeps a mailbox connected. The task's value is the address of its server.
 pub(crate) async fn watch(mailbox: Task<i64, String>) -> io::Result<()> {
     while mailbox.is_live() {
-        // A server that is down fails the task, which is reported and restarts with backoff.
-        let socket = timeout(IO_TIMEOUT, TcpStream::connect(mailbox.value())).await??;
-        if let Err(error) = receive(&mailbox, BufReader::new(socket)).await {
+        // A failed login fails the task, which is reported and restarts with backoff.
+        let socket = timeout(IO_TIMEOUT, log_in(&mailbox)).await??;
+        if let Err(error) = receive(&mailbox, socket).await {
             eprintln!("mailbox {} lost its connection: {error}", mailbox.key());
         }
         mailbox.pause(Duration::from_secs(1)).await;
@@ -24,16 +24,30 @@ pub(crate) async fn watch(mailbox: Task<i64, String>) -> io::Result<()> {
     Ok(())
 }
 
-/// Acknowledges one message per line, until the run ends or the connection is lost.
-async fn receive(mailbox: &Task<i64, String>, mut socket: BufReader<TcpStream>) -> io::Result<()> {
+/// Connects, and waits until the server has accepted the mailbox.
+async fn log_in(mailbox: &Task<i64, String>) -> io::Result<BufReader<TcpStream>> {
+    let mut socket = BufReader::new(TcpStream::connect(mailbox.value()).await?);
     send(&mut socket, &format!("WATCH {}\n", mailbox.key())).await?;
+    let mut answer = String::new();
+    socket.read_line(&mut answer).await?;
+    if answer != "OK\n" {
+        return Err(io::Error::other(format!("login refused: {answer:?}")));
+    }
+    Ok(socket)
+}
+
+/// Acknowledges one message per line, until the run ends or the connection is idle or lost.
+async fn receive(mailbox: &Task<i64, String>, mut socket: BufReader<TcpStream>) -> io::Result<()> {
     loop {
         let mut line = String::new();
         // The end of the run cancels only this read, and never a write.
         tokio::select! {
             biased;
             () = mailbox.ended() => return send(&mut socket, "BYE\n").await,
-            read = timeout(IDLE_TIMEOUT, socket.read_line(&mut line)) => read??,
+            read = timeout(IDLE_TIMEOUT, socket.read_line(&mut line)) => match read {
+                Ok(read) => read?,
+                Err(_idle) => return Ok(()),
+            },
         };
         // If the server has hung up, the line is empty or incomplete.
         let message = line.strip_suffix('\n').ok_or(io::ErrorKind::UnexpectedEof)?;

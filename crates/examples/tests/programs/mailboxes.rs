@@ -43,6 +43,20 @@ impl Service {
         }
         std::array::from_fn(|id| connections.remove(&format!("WATCH {id}\n")).unwrap())
     }
+
+    /// Like `accept_all`, and also accepts each login.
+    fn log_in_all(&self) -> [Connection; MAILBOXES] {
+        let mut connections = self.accept_all();
+        for connection in &mut connections {
+            connection.write("OK\n");
+        }
+        connections
+    }
+
+    /// Returns how often the worker has reported that a task failed.
+    fn failures(&self) -> usize {
+        self.worker.lines().iter().filter(|line| line.contains("task failed")).count()
+    }
 }
 
 /// The server's end of a connection.
@@ -63,8 +77,10 @@ impl Connection {
 #[test]
 fn a_task_reconnects_without_a_restart_and_ends_without_cancelling_a_write() {
     let mut service = Service::start();
+    // The server hangs up on quiet mailboxes, which is no failure.
+    drop(service.log_in_all());
     for round in 0..3 {
-        for mut connection in service.accept_all() {
+        for mut connection in service.log_in_all() {
             connection.write(&format!("{round}\n"));
             assert_eq!(connection.read(), format!("ACK {round}\n"));
             // Hang up in the middle of a message.
@@ -72,7 +88,7 @@ fn a_task_reconnects_without_a_restart_and_ends_without_cancelling_a_write() {
         }
     }
 
-    let [mut busy, idle @ ..] = service.accept_all();
+    let [mut busy, idle @ ..] = service.log_in_all();
     let message = "x".repeat(LARGE_MESSAGE_BYTES) + "\n";
     busy.write(&message);
     // The acknowledgement has begun, and cannot finish until the server reads it.
@@ -87,5 +103,24 @@ fn a_task_reconnects_without_a_restart_and_ends_without_cancelling_a_write() {
     assert!(service.worker.end().success());
     for unwanted in ["stores 7 bytes", "task returned early", "task failed", "dropped"] {
         assert!(!service.worker.says(unwanted), "{unwanted}");
+    }
+}
+
+#[test]
+fn a_refused_login_fails_the_task_until_the_server_accepts_it() {
+    let service = Service::start();
+    // The server refuses two logins aloud, and hangs up on the others without an answer.
+    let [mut first, mut second, silent @ ..] = service.accept_all();
+    first.write("NO wrong password\n");
+    second.write("NO wrong password\n");
+    drop((first, second, silent));
+
+    // A failure is logged before the task restarts.
+    let mut connections = service.log_in_all();
+    assert_eq!(service.failures(), MAILBOXES);
+    assert!(service.worker.says("wrong password"));
+    for connection in &mut connections {
+        connection.write("hello\n");
+        assert_eq!(connection.read(), "ACK hello\n");
     }
 }
