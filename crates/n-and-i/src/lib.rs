@@ -53,7 +53,7 @@
 //!
 //! | to | start with |
 //! |---|---|
-//! | be worker `i` of `n`, which owns the tasks with `id % n == i` | [`Pairs`], [`Lease`] |
+//! | be worker `i` of `n`, which owns the tasks with `id % n == i` | [`Pairs`], [`Change`], [`Lease`] |
 //! | run one future for each task | [`Peers::run_tasks`], [`Task`] |
 //! | keep state in the owner's memory | [`KeyedState`] for each key, or [`Shards`] for each partition |
 //! | find a key's owner | [`Owner`], or [`Gateway`] in a process that is no worker |

@@ -24,6 +24,9 @@ const SERVER_ID: u64 = 0;
 ///
 /// Its clock starts at the system's time and then runs with [`boot_time`], so it never steps.
 /// [`MemoryRegistry::with_clock`] takes another.
+///
+/// That clock ignores Tokio's `start_paused`, so a worker in such a test gets no lease. Use
+/// `TestRegistry` of `n-and-i-tokio` there.
 #[derive(Clone)]
 pub struct MemoryRegistry {
     server: Arc<MemoryServer>,
