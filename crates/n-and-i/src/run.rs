@@ -13,6 +13,7 @@
 
 mod backoff;
 mod budget;
+mod detached;
 mod outcome;
 mod run_each;
 mod run_lease;

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use n_and_i_core::Instant;
+
 use super::drain::DrainWindow;
 use super::lease::Lease;
 use super::reason::Reason;
@@ -17,12 +19,15 @@ pub struct Change<S = Pairs> {
     /// The new lease, or why the worker is idle.
     pub(crate) owned: Result<Lease<S>, Reason>,
     pub(crate) drain: Option<Box<DrainWindow>>,
+    /// When the worker lost tasks, if their next owner waits for the consumer's acknowledgement.
+    pub(crate) revoked_at: Option<Instant>,
 }
 
 impl Change<()> {
     /// Adds the `Pairs` or `Partitions` marker, which the library leaves out internally.
     pub(crate) fn typed<S>(self) -> Change<S> {
-        Change { owned: self.owned.map(Lease::typed), drain: self.drain }
+        let Self { owned, drain, revoked_at } = self;
+        Change { owned: owned.map(Lease::typed), drain, revoked_at }
     }
 }
 

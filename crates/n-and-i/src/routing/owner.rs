@@ -121,6 +121,7 @@ impl Handle {
     ) -> Result<Owner, LookupError> {
         let hub = &self.hub;
         let partition = key.partition_among(hub.group.partitions().ok_or(LookupError::Pairs)?);
+        hub.set_routes_requests();
         let mut may_wait = true;
         loop {
             let now = hub.time.now();

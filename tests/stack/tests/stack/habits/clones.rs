@@ -1,0 +1,217 @@
+//! How long the next owner waits for the clones of an ended lease.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use n_and_i_test_support::paused::{join, pairs, partitions, pass};
+use n_and_i_test_support::{Log, Server};
+use n_and_i_tokio::{Config, Handle, Lease, Partitions};
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::time::Instant;
+use tracing::subscriber::set_default;
+
+use super::{STILL_HELD, join_with_hand_offs, next_lease, read_to_end};
+use crate::spawn::spawn_boxed;
+
+/// What a stopping worker does, in seconds after the revocation.
+#[derive(Clone, Copy, Default)]
+struct Leaver {
+    reads_change_after: f64,
+    drops_clone_after: f64,
+    calls_finished: bool,
+}
+
+const KEEPS_CLONE: Leaver =
+    Leaver { reads_change_after: 0.0, drops_clone_after: 100.0, calls_finished: false };
+
+/// Checks how many seconds after the revocation the successor starts, and how often the leaver
+/// warns.
+async fn check<S: Clone + 'static>(
+    config: Config<S>,
+    leaver: Leaver,
+    seconds: Range<f64>,
+    warnings: usize,
+) {
+    let log = Log::default();
+    let _logging = set_default(log.clone());
+    let server = Server::new();
+    let mut peers = join_with_hand_offs(&server, config.clone());
+    let lease = next_lease(&mut peers).await;
+    pass(31.0).await;
+    let mut successor = join_with_hand_offs(&server, config);
+    pass(1.0).await;
+    peers.handle().shutdown();
+    lease.ended().await;
+    let revoked = Instant::now();
+    spawn_boxed(async move {
+        pass(leaver.reads_change_after).await;
+        peers.next().await.unwrap();
+        if leaver.calls_finished {
+            peers.finished();
+        }
+        read_to_end(peers).await;
+    });
+    spawn_boxed(async move {
+        pass(leaver.drops_clone_after).await;
+        drop(lease);
+    });
+    next_lease(&mut successor).await;
+    let waited = revoked.elapsed().as_secs_f64();
+    assert!(seconds.contains(&waited), "{waited} s");
+    pass(200.0).await;
+    assert_eq!(log.count(STILL_HELD), warnings);
+}
+
+async fn check_both_modes(leaver: Leaver, seconds: Range<f64>, warnings: usize) {
+    check(pairs("feeds"), leaver, seconds.clone(), warnings).await;
+    check(partitions(4), leaver, seconds, warnings).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_successor_starts_when_the_last_clone_is_dropped() {
+    check_both_modes(Leaver::default(), 0.0..0.5, 0).await;
+    check_both_modes(Leaver { drops_clone_after: 1.5, ..Leaver::default() }, 1.5..2.0, 0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_kept_clone_delays_the_successor_by_half_an_interval_with_a_warning() {
+    check_both_modes(KEEPS_CLONE, 2.5..3.0, 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_limit_counts_from_the_revocation_and_not_from_the_reading() {
+    check_both_modes(Leaver { reads_change_after: 2.0, ..KEEPS_CLONE }, 2.5..3.0, 1).await;
+    check_both_modes(Leaver { reads_change_after: 4.0, ..KEEPS_CLONE }, 4.0..4.5, 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn finished_waits_for_no_clone() {
+    check_both_modes(Leaver { calls_finished: true, ..KEEPS_CLONE }, 0.0..0.5, 0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_drain_timeout_replaces_the_limit() {
+    let with_timeout = |seconds| partitions(4).with_time_to_finish(Duration::from_secs(seconds));
+    check(with_timeout(1), KEEPS_CLONE, 1.0..1.5, 1).await;
+    check(with_timeout(4), KEEPS_CLONE, 4.0..4.5, 1).await;
+}
+
+/// A worker with an interval of 20 s, so that several changes fit into its limit of 10 s. Its loop
+/// passes each lease to the test.
+struct Owner {
+    server: Server,
+    handle: Handle,
+    leases: UnboundedReceiver<Lease<Partitions>>,
+}
+
+impl Owner {
+    fn config() -> Config<Partitions> {
+        let config = Config::new("feeds", Duration::from_secs(20)).unwrap();
+        config.with_standby(Duration::ZERO).with_partitions(12).unwrap()
+    }
+
+    fn start() -> Self {
+        let server = Server::new();
+        let mut peers = join(server.link(), Self::config());
+        let handle = peers.handle();
+        let (sender, leases) = unbounded_channel();
+        spawn_boxed(async move {
+            while let Some(change) = peers.next().await {
+                if let Some(lease) = change.lease() {
+                    drop(sender.send(lease));
+                }
+            }
+        });
+        Self { server, handle, leases }
+    }
+
+    async fn next_lease(&mut self) -> Lease<Partitions> {
+        self.leases.recv().await.unwrap()
+    }
+
+    fn add_worker(&self) -> Handle {
+        let peers = join(self.server.link(), Self::config());
+        let handle = peers.handle();
+        spawn_boxed(read_to_end(peers));
+        handle
+    }
+}
+
+async fn until(start: Instant, seconds: f64) {
+    tokio::time::sleep_until(start + Duration::from_secs_f64(seconds)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_revocation_has_its_own_limit() {
+    let mut owner = Owner::start();
+    let all = owner.next_lease().await;
+    pass(100.0).await;
+    let other = owner.add_worker();
+    let half = owner.next_lease().await;
+    let first_revocation = Instant::now();
+    pass(6.0).await;
+    owner.handle.shutdown();
+    half.ended().await;
+    let second_revocation = Instant::now();
+    assert!(second_revocation - first_revocation < Duration::from_secs(9));
+
+    until(first_revocation, 9.9).await;
+    assert!(all.may_finish() && other.status().partitions.is_empty());
+    until(first_revocation, 10.1).await;
+    assert!(!all.may_finish());
+    until(second_revocation, 9.9).await;
+    assert!(half.may_finish());
+    let moved = other.status().partitions;
+    assert_eq!(moved.len(), 6);
+    assert!(!moved.iter().any(|partition| half.owns_partition(*partition)));
+    until(second_revocation, 10.1).await;
+    assert!(!half.may_finish());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gain_does_not_cancel_the_limit_of_an_earlier_revocation() {
+    let mut owner = Owner::start();
+    drop(owner.next_lease().await);
+    pass(100.0).await;
+    let second = owner.add_worker();
+    let half = owner.next_lease().await;
+    pass(100.0).await;
+    let third = owner.add_worker();
+    let share = owner.next_lease().await.partitions().len();
+    let revoked = Instant::now();
+    third.drain().unwrap();
+    second.drain().unwrap();
+    assert!(owner.next_lease().await.partitions().len() > share);
+    let gained_after = revoked.elapsed();
+    assert!(gained_after < Duration::from_secs(9), "{gained_after:?}");
+
+    until(revoked, 9.9).await;
+    assert!(half.may_finish());
+    until(revoked, 10.1).await;
+    assert!(!half.may_finish());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_that_a_gain_has_ended_causes_no_warning_until_tasks_are_revoked() {
+    for stops in [false, true] {
+        let log = Log::default();
+        let _logging = set_default(log.clone());
+        let mut owner = Owner::start();
+        drop(owner.next_lease().await);
+        pass(100.0).await;
+        let other = owner.add_worker();
+        let half = owner.next_lease().await;
+        pass(100.0).await;
+        other.shutdown();
+        let all = owner.next_lease().await.ended();
+        pass(2.0).await;
+        if stops {
+            owner.handle.shutdown();
+            all.await;
+        }
+        pass(9.9).await;
+        assert!(half.may_finish());
+        pass(100.0).await;
+        assert_eq!(log.count(STILL_HELD), usize::from(stops));
+    }
+}
