@@ -36,10 +36,6 @@ impl<S> Peers<S> {
     /// For per-partition state such as a connection, use [`run_each`](Peers::run_each), which stops
     /// only the work on partitions that move.
     ///
-    /// Spawn the future directly: `spawn(peers.run(...))`. Inside an `async` block, current
-    /// compilers reject work that holds a reference with "implementation of `Send` is not general
-    /// enough".
-    ///
     /// Do not block in `work`: it can be cancelled only at an `.await`. Keep spawned tasks in a
     /// `JoinSet`, so that they are aborted with it.
     ///
@@ -56,9 +52,34 @@ impl<S> Peers<S> {
     ///                 None => lease.pause(Duration::from_secs(1)).await,
     ///             }
     ///         }
-    ///         Ok(())
+    ///         // Without the error type, `.await?` fails with "type annotations needed".
+    ///         Ok::<_, std::io::Error>(())
     ///     })
-    ///     .await
+    ///     .await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # In a spawned task
+    ///
+    /// Let `work` own what it uses. If it holds a reference such as `&self`, current compilers
+    /// reject the task with "implementation of `Send` is not general enough". In a method, take
+    /// `self: Arc<Self>` and move it into `work`:
+    ///
+    /// ```
+    /// # use std::{io, sync::Arc};
+    /// # use n_and_i::{Lease, Peers};
+    /// # use smol::spawn;
+    /// # struct Service;
+    /// impl Service {
+    ///     async fn serve(self: Arc<Self>, peers: Peers) -> io::Result<()> {
+    ///         peers.run(async move |lease| self.work(lease).await).await
+    ///     }
+    ///     # async fn work(&self, lease: Lease) -> io::Result<()> { Ok(()) }
+    /// }
+    ///
+    /// # fn example(service: Arc<Service>, peers: Peers) {
+    /// let worker = spawn(service.serve(peers));
     /// # }
     /// ```
     ///
