@@ -38,6 +38,7 @@ mod requests;
 mod sabotage;
 mod scheduler;
 mod search;
+mod spawning;
 mod state;
 mod task;
 mod watchdog;

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use super::profile::{Consumer, FanOut, Gate, Loop};
 use super::task::{InjectedPanic, Outcome, Worker};
-use super::{TASKS, catalog, keyed, state};
+use super::{TASKS, catalog, keyed, spawning, state};
 
 /// Runs the consumer of a worker that shares by partitions.
 pub(super) async fn by_partition(peers: Peers<Partitions>, worker: Arc<Worker>) {
@@ -37,7 +37,9 @@ pub(super) async fn by_partition(peers: Peers<Partitions>, worker: Arc<Worker>) 
         }
         Loop::RunEach | Loop::Singleton => peers.run_each(work).await,
         Loop::Spawned => peers.run_each(spawned(work)).await,
-        Loop::Next | Loop::Stream | Loop::Run => return by_lease(peers, worker).await,
+        Loop::Next | Loop::Stream | Loop::BesideNext | Loop::Run => {
+            return by_lease(peers, worker).await;
+        }
     };
     worker.note(format_args!("the loop returns {outcome:?}"));
     worker.check(worker.is_stopping(), "the loop returned without a stop");
@@ -45,11 +47,15 @@ pub(super) async fn by_partition(peers: Peers<Partitions>, worker: Arc<Worker>) 
 
 /// Runs a consumer that works on whole leases. A failure ends the worker, and the deployment
 /// replaces its process.
-pub(super) async fn by_lease<S>(peers: Peers<S>, worker: Arc<Worker>) {
+pub(super) async fn by_lease<S: 'static>(peers: Peers<S>, worker: Arc<Worker>) {
     let main_loop = async {
         match worker.release.consumer.main_loop {
             Loop::Next => next_loop(peers, &worker).await,
             Loop::Stream => stream_loop(peers, &worker).await,
+            Loop::BesideNext => {
+                spawning::run(peers, &worker).await;
+                Ok(())
+            }
             Loop::Run | Loop::RunEach | Loop::Spawned | Loop::RunTasks | Loop::Singleton => {
                 peers.run(async |lease| serve_lease(&lease, &worker).await).await
             }

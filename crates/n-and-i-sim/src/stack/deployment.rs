@@ -9,6 +9,7 @@ use n_and_i_core::{ServerTime, Timing};
 use super::forwarding::SharedNetwork;
 use super::ledger::SharedLedger;
 use super::pod::{Pod, Surroundings};
+use super::profile::Loop;
 use super::release::{OPERATIONS, Operation, Release};
 use super::sabotage::{Saboteur, read};
 use crate::Scenario;
@@ -54,6 +55,10 @@ impl Deployment {
             // Start with partitions, because pairs have no lookups and no state. An operation may
             // still switch to pairs later.
             current.partitions.get_or_insert(4);
+        }
+        if ledger.lock().spawning.is_some() && random.chance(0.5) {
+            // Favour pairs, because they wait for clones only in a hand-off, which is rare.
+            current.partitions = None;
         }
         let true_time = ledger.lock().history.true_time.clone();
         Self {
@@ -135,6 +140,9 @@ impl Program for Deployment {
         let mut release = self.release_to_start();
         if timing.interval() != self.default_interval {
             release.interval = timing.interval();
+        }
+        if self.ledger.lock().spawning.is_some() {
+            release.consumer.main_loop = Loop::BesideNext;
         }
         let time = Time::new(self.true_time.clone(), clock);
         let surroundings =

@@ -38,6 +38,8 @@ pub(super) struct PodRecord {
     pub(super) started: Duration,
     pub(super) stalled_until: Duration,
     pub(super) asked_to_stop: Option<Duration>,
+    /// Whether a second signal has cut the shutdown short.
+    pub(super) is_forced_to_stop: bool,
     pub(super) exited: Option<Duration>,
     /// Whether the process has one worker, which has completed a drain.
     pub(super) is_drained: bool,
@@ -69,6 +71,7 @@ impl History {
             started: self.now(),
             stalled_until: Duration::ZERO,
             asked_to_stop: None,
+            is_forced_to_stop: false,
             exited: None,
             is_drained: false,
             is_kept: false,

@@ -15,6 +15,7 @@ use std::time::Duration;
 use super::TASKS;
 use super::history::History;
 use super::keyed::SharedDatabase;
+use super::spawning;
 
 /// How often each kind of event happened.
 pub(super) type Coverage = BTreeMap<&'static str, u64>;
@@ -38,6 +39,8 @@ pub(super) struct Ledger {
     pub(super) has_recovered: bool,
     /// The storage of `KeyedState` with the history of each key, in the search that uses it.
     pub(super) database: Option<SharedDatabase>,
+    /// If set, every process runs this spawning loop in place of its generated loop.
+    pub(super) spawning: Option<spawning::Variant>,
     tasks: [TaskRecord; TASKS as usize],
     jobs: u64,
     violation: Option<String>,

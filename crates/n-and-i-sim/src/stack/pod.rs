@@ -61,7 +61,8 @@ impl Pod {
         line.is_table_only = release.is_released();
         let new = line.on(release.server);
         let old = release.moved_from.map(|old| line.on(old));
-        let needs_tokio = release.consumer.main_loop == Loop::Spawned || network.is_some();
+        let spawns = matches!(release.consumer.main_loop, Loop::Spawned | Loop::BesideNext);
+        let needs_tokio = spawns || network.is_some();
         let mut pod = Self {
             actor: Actor::new(who, line, time.clone(), random.fork()),
             tokio: if needs_tokio { Some(Scheduler::new(time.true_time())) } else { None },
@@ -198,6 +199,7 @@ impl Process for Pod {
         // Sometimes send a second signal, which stops the workers without a drain.
         if self.random.chance(0.05) {
             self.time.note("is asked to stop again");
+            self.ledger.lock().history.pods[self.index].is_forced_to_stop = true;
             self.handle(now, |actor| actor.stop(now));
         }
     }

@@ -30,6 +30,8 @@ pub(super) enum Loop {
     /// Always polls the stream of changes, and leaves old work running until its drain window
     /// closes.
     Stream,
+    /// Spawns jobs that keep a clone of their lease, and calls `next` at once.
+    BesideNext,
     Run,
     /// `run_each`. Pairs use `run` instead.
     RunEach,
@@ -68,7 +70,7 @@ impl Consumer {
     /// only in loops in which the library cancels the work at its drain deadline.
     pub(super) fn only_pauses(&self) -> bool {
         self.skips_gate
-            && !matches!(self.main_loop, Loop::Next | Loop::Stream)
+            && !matches!(self.main_loop, Loop::Next | Loop::Stream | Loop::BesideNext)
             && !self.spawns_tasks()
     }
 
@@ -77,6 +79,7 @@ impl Consumer {
             main_loop: random.pick(&[
                 Loop::Next,
                 Loop::Stream,
+                Loop::BesideNext,
                 Loop::Run,
                 Loop::RunEach,
                 Loop::Singleton,

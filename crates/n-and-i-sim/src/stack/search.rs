@@ -2,10 +2,11 @@
 
 use std::ops::RangeInclusive;
 
-use super::ledger::{Coverage, WORKER_INTERVALS};
+use super::ledger::{Coverage, SharedLedger, WORKER_INTERVALS};
 use super::release::OPERATIONS;
 use super::sabotage::ACTS;
-use super::{Run, simulate};
+use super::spawning::Variant;
+use super::{Run, simulate, simulate_on};
 use crate::Fault;
 
 /// How many failing seeds a search collects before it stops.
@@ -87,6 +88,8 @@ fn generated_services_keep_the_guarantees() {
         "resumed in live()",
         "pauses while draining",
         "spawned",
+        "drains beside next() with pairs",
+        "drains beside next() with partitions",
         "singletons",
         "added tasks",
         "changed tasks",
@@ -116,6 +119,34 @@ fn generated_services_keep_the_guarantees() {
     ];
     for name in faults.chain(operations).chain(ACTS.iter().map(|(name, _)| *name)).chain(events) {
         assert!(coverage.get(name) > Some(&0), "the search never reached {name:?}");
+    }
+}
+
+/// Runs one seed, in which every process has the spawning loop.
+fn simulate_spawning(seed: u64, trace: bool, variant: Variant) -> Run {
+    let ledger = SharedLedger::default();
+    ledger.lock().spawning = Some(variant);
+    simulate_on(&ledger, None, seed, trace)
+}
+
+#[test]
+fn jobs_beside_next_are_exclusive() {
+    // In these seeds, the broken variant overlaps with partitions and with pairs.
+    search(4..=5, 5_000, |seed, trace| simulate_spawning(seed, trace, Variant::Correct));
+}
+
+#[test]
+#[ignore = "long search"]
+fn a_spawning_loop_that_calls_finished_is_caught() {
+    for sharing in ["pairs", "partitions"] {
+        let is_caught = (1..=100).any(|seed| {
+            let run = simulate_spawning(seed, false, Variant::CallsFinished);
+            let Some(violation) = run.violation else { return false };
+            println!("seed {seed}: {violation}");
+            // The violation says how each of the two owners shares the tasks.
+            violation.contains("two owners") && violation.matches(sharing).count() == 2
+        });
+        assert!(is_caught, "no overlap is found with {sharing}");
     }
 }
 
