@@ -35,6 +35,8 @@ const MAX_RATE_FACTOR: f64 = 8.0;
 ///             let owners = Rc::clone(&owners);
 ///             async move {
 ///                 while let Some(change) = member.peers.next().await {
+///                     // No job runs here, although `owners` keeps clones of the ended lease.
+///                     member.peers.finished();
 ///                     let Some(lease) = change.lease() else { continue };
 ///                     while lease.is_live() {
 ///                         for task in (0..9).filter(|task| lease.owns(*task)) {
