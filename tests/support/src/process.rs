@@ -1,6 +1,6 @@
 //! A child process of a test, with its output captured.
 
-use std::fs::read_to_string;
+use std::fs::{read, read_to_string};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -8,7 +8,12 @@ use tempfile::NamedTempFile;
 
 use crate::wait::eventually;
 
-/// A child process. It is killed when this is dropped.
+/// The warnings about a mistake in the user's loop, which no program of a test makes.
+const MISTAKES: [&str; 3] =
+    ["ended lease is still held", "lease is not read", "work returns at once"];
+
+/// A child process. Dropping this kills it, and fails the test if the library has warned of a
+/// mistake in its loop.
 #[derive(Debug)]
 pub struct Process {
     child: Child,
@@ -50,6 +55,15 @@ impl Process {
     pub fn end(&mut self) -> ExitStatus {
         eventually("the process ends", || self.child.try_wait().expect("it can be waited for"))
     }
+
+    fn assert_no_mistake(&self) {
+        // A kill can cut the output in the middle of a character.
+        let output = read(self.output.path()).expect("the output is readable");
+        for line in String::from_utf8_lossy(&output).lines() {
+            let warns = MISTAKES.iter().any(|mistake| line.contains(mistake));
+            assert!(!warns, "a healthy program logged: {line}");
+        }
+    }
 }
 
 impl Drop for Process {
@@ -62,5 +76,8 @@ impl Drop for Process {
         // Fails only if it has ended already.
         let _ = self.child.kill();
         let _ = self.child.wait();
+        if !std::thread::panicking() {
+            self.assert_no_mistake();
+        }
     }
 }
