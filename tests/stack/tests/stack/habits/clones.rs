@@ -96,6 +96,22 @@ async fn the_drain_timeout_replaces_the_limit() {
     check(with_timeout(4), KEEPS_CLONE, 4.0..4.5, 1).await;
 }
 
+#[test]
+fn the_stream_ends_if_the_runtime_is_dropped_during_the_wait() {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.enable_time().start_paused(true).build().unwrap();
+    let (mut peers, _kept) = runtime.block_on(async {
+        let mut peers = join(Server::new().link(), partitions(4));
+        let lease = next_lease(&mut peers).await;
+        peers.handle().shutdown();
+        peers.next().await.unwrap();
+        tokio::time::timeout(Duration::from_secs(1), peers.next()).await.unwrap_err();
+        (peers, lease)
+    });
+    drop(runtime);
+    assert!(futures_lite::future::block_on(peers.next()).is_none());
+}
+
 /// A worker with an interval of 20 s, so that several changes fit into its limit of 10 s. Its loop
 /// passes each lease to the test.
 struct Owner {
