@@ -37,6 +37,8 @@ pub(crate) struct Run<'a> {
     /// Whether this is a registration for pairs, which would miss its turn if it waited for fred's
     /// reconnect delay.
     pub(crate) has_turn: bool,
+    /// Whether the latest call went through a copy of the client.
+    pub(crate) used_copy: bool,
 }
 
 impl<'a> Run<'a> {
@@ -47,6 +49,7 @@ impl<'a> Run<'a> {
             interval: group.interval(),
             deadline: Instant::now() + time_limit(group.interval()),
             has_turn: false,
+            used_copy: false,
         }
     }
 }
@@ -58,6 +61,7 @@ impl Client for Run<'_> {
         script: &'static str,
         call: &Call,
     ) -> Result<Answer, RegistrationError> {
+        self.used_copy = false;
         let would_miss_turn = self.has_turn && self.connection.is_interrupted(self.interval);
         if would_miss_turn || self.connection.is_silent() {
             // Boxing keeps the rare case out of every worker's future.
@@ -70,7 +74,7 @@ impl Client for Run<'_> {
 impl Run<'_> {
     /// Sends a call through a copy of the client, or through the client if no copy finds the group.
     async fn send_through_stand_in(
-        &self,
+        &mut self,
         command: &'static str,
         script: &'static str,
         call: &Call,
@@ -82,6 +86,7 @@ impl Run<'_> {
             // The call would start a second group there, which would own every task too.
             match copy.send("EVAL", FIND_GROUP, call).await? {
                 Answer::Text(text) if text == "found" => {
+                    self.used_copy = true;
                     return copy.send(command, script, call).await;
                 }
                 Answer::Text(_) => {}

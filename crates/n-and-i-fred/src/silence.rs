@@ -10,16 +10,16 @@ use std::time::Duration;
 use fred::interfaces::ClientLike;
 use fred::types::config::Options;
 use fred::types::{ClusterHash, CustomCommand, Value};
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::connections::Connection;
 use crate::probe::{Probe, ProbeError};
 
 /// How long the client may stay silent after a new connection has been accepted or refused.
 const GRACE: Duration = Duration::from_secs(3);
-/// Bounds the concurrent attempts where fred has no timeout, as for a credential provider.
+/// The timeout of a short attempt to connect, and the least time between two retries.
+const RETRY_PERIOD: Duration = Duration::from_millis(1_500);
+/// The timeout of a long attempt. It applies where fred has none, as for a credential provider.
 const LONGEST_ATTEMPT: Duration = Duration::from_secs(30);
 
 /// Returns whether the connection that serves this hash slot should be given up.
@@ -44,33 +44,47 @@ pub(crate) async fn is_dead(connection: &Arc<Connection>, slot: u16) -> bool {
 /// Waits until a new connection is accepted or refused, and then for [`GRACE`]. Returns `false` if
 /// the registry was dropped first.
 async fn grace_period(connection: &Arc<Connection>) -> bool {
-    // The attempts overlap. One that began in an outage may hang until fred's timeout, and a
-    // shorter timeout would never be enough where connecting is slow.
-    let mut attempts = FuturesUnordered::new();
-    let mut next_attempt = Instant::now();
-    let accepted = loop {
-        tokio::select! {
-            () = sleep_until(next_attempt) => {
-                // If this task holds the last reference, the registry has been dropped. Without
-                // this check, it would keep connecting for as long as the server is away.
-                if Arc::strong_count(connection) == 1 {
-                    return false;
-                }
-                attempts.push(Probe::connect_within(connection, LONGEST_ATTEMPT));
-                next_attempt = Instant::now() + GRACE / 2;
-            }
-            Some(attempt) = attempts.next() => match attempt {
-                Ok(probe) => break Some(Arc::new(probe)),
-                Err(ProbeError::Refused) => break None,
-                Err(ProbeError::Inconclusive) => {}
-            },
-        }
+    // An attempt that began in an outage may hang until fred's timeout, so short attempts notice
+    // the end of the outage. But they never succeed where connecting is slow, so a long attempt
+    // runs beside them. More than these two would flood a stalled server with connections.
+    let long_attempts = keep_connecting(connection, LONGEST_ATTEMPT);
+    let short_attempts = async {
+        sleep(RETRY_PERIOD).await;
+        keep_connecting(connection, RETRY_PERIOD).await
     };
-    drop(attempts);
+    let outcome = tokio::select! {
+        outcome = long_attempts => outcome,
+        outcome = short_attempts => outcome,
+    };
     let deadline = Instant::now() + GRACE;
-    if let Some(probe) = &accepted {
-        connection.stand_in.offer(probe).await;
+    match &outcome {
+        Outcome::Accepted(probe) => connection.stand_in.offer(probe).await,
+        Outcome::Refused => {}
+        Outcome::RegistryDropped => return false,
     }
+    // `outcome` keeps the copy open for requests meanwhile.
     sleep_until(deadline).await;
     true
+}
+
+/// Why [`keep_connecting`] has stopped.
+enum Outcome {
+    Accepted(Arc<Probe>),
+    Refused,
+    RegistryDropped,
+}
+
+/// Connects one copy after another, each with this timeout, until one is accepted or refused.
+async fn keep_connecting(connection: &Arc<Connection>, limit: Duration) -> Outcome {
+    // If this task holds the last reference, the registry has been dropped. Without this check, it
+    // would keep connecting for as long as the server is away.
+    while Arc::strong_count(connection) > 1 {
+        let next_attempt = Instant::now() + RETRY_PERIOD;
+        match Probe::connect_within(connection, limit).await {
+            Ok(probe) => return Outcome::Accepted(Arc::new(probe)),
+            Err(ProbeError::Refused) => return Outcome::Refused,
+            Err(ProbeError::Inconclusive) => sleep_until(next_attempt).await,
+        }
+    }
+    Outcome::RegistryDropped
 }

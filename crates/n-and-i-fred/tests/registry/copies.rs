@@ -1,7 +1,7 @@
 //! The temporary copies of a client, which stand in while it is silent or waits to reconnect.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use fred::clients::Client;
@@ -9,14 +9,15 @@ use fred::error::{Error, ErrorKind};
 use fred::prelude::{ClientLike, ReconnectPolicy};
 use fred::types::config::{CredentialProvider, Server};
 use fred::types::{ClusterHash, CustomCommand, Value};
-use n_and_i::partitions::{ViewReply, ViewRequest};
-use n_and_i::{IdempotencyKey, Registry, Request, Stamp};
+use n_and_i::partitions::{self, Answer, Says, ViewReply, ViewRequest};
+use n_and_i::{IdempotencyKey, RegistrationError, Registry, Request, Stamp, WorkerId};
 use n_and_i_fred::FredRegistry;
 use n_and_i_test_support::{
     FaultProxy, Group, RedisServer, check_blips_cost_nothing, eventually_async,
 };
 
 use crate::support::{builder, connected, group, register};
+use crate::warnings;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const SHORT: Duration = Duration::from_millis(100);
@@ -79,6 +80,38 @@ async fn a_copy_starts_no_group_in_another_database() {
     assert!(!keyspace.contains("db0:"), "{keyspace}");
 }
 
+/// Learns the era of a group in `database`, and then renews through a copy. Database 0 has a group
+/// of that name in any case.
+async fn renew_through_a_copy(database: &'static str) -> Result<Answer, RegistrationError> {
+    let server = RedisServer::start();
+    let proxy = FaultProxy::start(server.port());
+    let (client, registry) = connected(builder(proxy.port()).set_policy(after_an_hour())).await;
+    let config = group(MINUTE).with_partitions(4).unwrap();
+    let mut request = partitions::Request::new(WorkerId::from_u128(1), Says::Stays);
+    registry.lease(config.group(), request.clone()).await.unwrap();
+    send(&client, &["SELECT", database]).await;
+    let answer = registry.lease(config.group(), request.clone()).await.unwrap();
+    let Answer::NewEra { era, .. } = answer else { panic!("{answer:?}") };
+
+    proxy.silence();
+    register(&registry, &group(SHORT)).await.unwrap_err();
+    request.era = Some(era);
+    request.number += 1;
+    registry.lease(config.group(), request).await
+}
+
+#[tokio::test]
+async fn a_copy_renews_a_lease_in_the_known_era() {
+    let answer = renew_through_a_copy("0").await;
+    assert!(matches!(answer, Ok(Answer::Renewed(_))), "{answer:?}");
+}
+
+#[tokio::test]
+async fn a_copy_leads_no_worker_into_the_group_of_another_database() {
+    let answer = renew_through_a_copy("2").await;
+    assert!(matches!(answer, Err(RegistrationError::Unknown(_))), "{answer:?}");
+}
+
 /// fred then sleeps for the policy's delay before its first connection, too.
 #[tokio::test]
 async fn a_blip_costs_nothing_without_fail_fast() {
@@ -115,7 +148,8 @@ impl CredentialProvider for Refreshing {
 }
 
 #[tokio::test]
-async fn copies_stop_refreshing_credentials() {
+async fn copies_close_quietly_and_stop_refreshing_credentials() {
+    warnings::record();
     let server = RedisServer::start();
     let provider = Arc::new(Refreshing);
     let mut builder = builder(server.port());
@@ -129,6 +163,7 @@ async fn copies_stop_refreshing_credentials() {
     }
     let are_gone = || (Arc::strong_count(&provider) == before).then_some(());
     eventually_async("the copies are gone", are_gone).await;
+    assert_eq!(warnings::of_this_thread(), Vec::<String>::new());
 }
 
 /// Serves the client. It hangs for the first copy, and fails for all later ones.
@@ -164,4 +199,59 @@ async fn copies_without_credentials_do_not_make_a_stall_look_like_a_dead_connect
     assert!(client.is_connected());
     server.resume();
     assert_eq!(send(&client, &["CLIENT", "ID"]).await, id);
+}
+
+/// Serves the client at once, and each copy after a delay.
+#[derive(Default, Debug)]
+struct SlowForCopies {
+    delay: Duration,
+    fetches: AtomicU32,
+    has_served_a_copy: AtomicBool,
+    /// Each fetch holds a clone until it has ended or is cancelled.
+    pending: Arc<()>,
+}
+
+#[async_trait::async_trait]
+impl CredentialProvider for SlowForCopies {
+    async fn fetch(&self, _: Option<&Server>) -> Result<(Option<String>, Option<String>), Error> {
+        let _pending = Arc::clone(&self.pending);
+        if self.fetches.fetch_add(1, Ordering::SeqCst) > 0 {
+            tokio::time::sleep(self.delay).await;
+            self.has_served_a_copy.store(true, Ordering::SeqCst);
+        }
+        Ok((None, None))
+    }
+}
+
+/// Returns a registry whose connection is silent, and whose copies take `delay` to connect.
+async fn silenced(server: &RedisServer, delay: Duration) -> (FredRegistry, Arc<SlowForCopies>) {
+    let proxy = FaultProxy::start(server.port());
+    let provider = Arc::new(SlowForCopies { delay, ..SlowForCopies::default() });
+    let mut builder = builder(proxy.port());
+    builder.with_config(|config| config.credential_provider = Some(provider.clone()));
+    let (_client, registry) = connected(&builder).await;
+    proxy.silence();
+    register(&registry, &group(SHORT)).await.unwrap_err();
+    (registry, provider)
+}
+
+#[tokio::test]
+async fn attempts_to_connect_do_not_pile_up() {
+    let server = RedisServer::start();
+    let (_registry, provider) = silenced(&server, 60 * MINUTE).await;
+    let has_replaced_an_attempt = || {
+        let copies = provider.fetches.load(Ordering::SeqCst) - 1;
+        let pending = Arc::strong_count(&provider.pending) - 1;
+        (copies >= 3 && pending <= 2).then_some(())
+    };
+    eventually_async("of three attempts, only two are pending", has_replaced_an_attempt).await;
+}
+
+/// Connecting takes longer than a short attempt may.
+#[tokio::test]
+async fn a_slow_copy_gets_the_time_to_connect() {
+    let server = RedisServer::start();
+    let (_registry, provider) = silenced(&server, Duration::from_secs(2)).await;
+    let is_served = || provider.has_served_a_copy.load(Ordering::SeqCst).then_some(());
+    eventually_async("a copy has got its credentials", is_served).await;
 }
