@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use redis::{AsyncConnectionConfig, Client, ConnectionInfo, RedisResult};
 
+use crate::dialer::{self, ATTEMPT_LIFETIME};
 use crate::error::{self, ConnectError};
 use crate::locator::{ANY_KEY, Locator};
 use crate::runtime::{STEP_TIMEOUT, sleep};
@@ -47,8 +48,10 @@ pub(crate) async fn connect(locator: &Locator) -> Result<(), ConnectError> {
 }
 
 async fn check(locator: &Locator) -> Result<(), ConnectError> {
+    // Allow as long as the workers will. They keep no attempt to a server that sentinels have named.
+    let connect_timeout = if locator.has_sentinels() { STEP_TIMEOUT } else { ATTEMPT_LIFETIME };
     let config = AsyncConnectionConfig::new()
-        .set_connection_timeout(Some(STEP_TIMEOUT))
+        .set_connection_timeout(Some(connect_timeout))
         .set_response_timeout(Some(STEP_TIMEOUT));
     let server = locator.server(&config).await?;
     if let Err(error) = run_script(&first_client(&server)?, &config).await {
@@ -69,7 +72,7 @@ fn first_client(info: &ConnectionInfo) -> Result<Client, ConnectError> {
         settings = settings.set_skip_set_lib_name();
     }
     let info = info.clone().set_redis_settings(settings);
-    Client::open(info).map_err(|error| ConnectError::url(&error))
+    dialer::client(info).map_err(|error| ConnectError::url(&error))
 }
 
 /// Opens a connection and runs a script on it that does nothing.

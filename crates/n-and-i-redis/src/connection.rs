@@ -15,12 +15,10 @@ use n_and_i::{BoxError, Group, scripts};
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::{AsyncConnectionConfig, Client, Cmd};
 
+use crate::dialer::{Dialer, connect_timeout};
 use crate::error::NotOpened;
 use crate::locator::Locator;
 use crate::runtime::check_runtime;
-
-/// The lower bound of the connect timeout for one server.
-const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The interval from which the connect timeout derives when listing groups, where there is no group
 /// to take it from.
@@ -71,19 +69,22 @@ fn interval_of(group: Option<&Group>) -> Duration {
 /// Returns the timeouts of a connection to one server.
 pub(crate) fn timeouts(group: Option<&Group>) -> AsyncConnectionConfig {
     AsyncConnectionConfig::new()
-        .set_connection_timeout(Some((interval_of(group) / 4).max(MIN_CONNECT_TIMEOUT)))
+        .set_connection_timeout(Some(connect_timeout(interval_of(group))))
         // The worker enforces its own response timeout.
         .set_response_timeout(None)
 }
 
 /// Opens connections to the server that has the group at that moment.
 pub(crate) fn from_locator(locator: Locator) -> Open {
+    let dialer = Arc::new(Dialer::default());
     Box::new(move |group| {
         let locator = locator.clone();
+        let dialer = Arc::clone(&dialer);
+        let interval = interval_of(group);
         let key = group.map(scripts::guard_key);
         let config = timeouts(group);
         Box::pin(async move {
-            let opened = locator.connect(key.as_deref(), &config).await?;
+            let opened = locator.dial(&dialer, interval, key.as_deref(), &config).await?;
             Ok(Box::new(opened) as Box<dyn Shared>)
         })
     })
@@ -91,12 +92,14 @@ pub(crate) fn from_locator(locator: Locator) -> Open {
 
 /// Opens connections from a client.
 pub(crate) fn from_client(client: Client) -> Open {
+    let dialer = Arc::new(Dialer::default());
     Box::new(move |group| {
         let client = client.clone();
-        let config = timeouts(group);
+        let dialer = Arc::clone(&dialer);
+        let interval = interval_of(group);
         Box::pin(async move {
             check_runtime()?;
-            match client.get_multiplexed_async_connection_with_config(&config).await {
+            match dialer.dial(client.get_connection_info(), interval).await {
                 Ok(opened) => Ok(Box::new(opened) as Box<dyn Shared>),
                 Err(error) => Err(NotOpened::at(client.get_connection_info().addr(), error)),
             }

@@ -37,6 +37,8 @@ mod connect;
 #[cfg(any(feature = "tokio", feature = "smol"))]
 mod connection;
 #[cfg(any(feature = "tokio", feature = "smol"))]
+mod dialer;
+#[cfg(any(feature = "tokio", feature = "smol"))]
 mod error;
 #[cfg(any(feature = "tokio", feature = "smol"))]
 mod listing;

@@ -16,10 +16,11 @@ mod vote;
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, Once};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo};
+use redis::{AsyncConnectionConfig, ConnectionAddr, ConnectionInfo};
 use redis::{IntoConnectionInfo, RedisError, RedisResult};
 
 use self::escaping::Cut;
@@ -27,6 +28,7 @@ use self::nodes::Nodes;
 use self::sentinel_url::SentinelUrl;
 use self::sentinels::{Sentinels, explain, of_named_server};
 use crate::connect::TARGET;
+use crate::dialer::{Dialer, open};
 use crate::error::ConnectError;
 
 pub use self::ignored::IgnoredParameter;
@@ -120,6 +122,26 @@ impl Locator {
                 Box::pin(nodes.connect(key, config)).await.map_err(|error| self.redact(error))
             }
             Topology::Sentinels(sentinels) => Box::pin(sentinels.connect(config)).await,
+        }
+    }
+
+    /// Like [`connect`](Self::connect), but uses `dialer` unless the URL is known to lead to a
+    /// cluster or to sentinels.
+    pub(crate) async fn dial(
+        &self,
+        dialer: &Dialer,
+        interval: Duration,
+        key: Option<&str>,
+        config: &AsyncConnectionConfig,
+    ) -> Result<MultiplexedConnection, ConnectError> {
+        match &self.0.topology {
+            Topology::Nodes(nodes) if !nodes.is_cluster() => {
+                self.check_runtime()?;
+                let opened = dialer.dial(nodes.seed(), interval).await;
+                let followed = nodes.follow_from(nodes.seed().addr().clone(), opened, key, config);
+                Box::pin(followed).await.map_err(|error| self.redact(error))
+            }
+            _ => self.connect(key, config).await,
         }
     }
 
@@ -244,13 +266,6 @@ impl fmt::Debug for Locator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Locator").field(&self.to_string()).finish()
     }
-}
-
-async fn open(
-    server: ConnectionInfo,
-    config: &AsyncConnectionConfig,
-) -> RedisResult<MultiplexedConnection> {
-    Client::open(server)?.get_multiplexed_async_connection_with_config(config).await
 }
 
 /// Returns the address of a server that `asked` has named. An empty host stands for the same host.

@@ -55,6 +55,21 @@ impl RedisRegistry {
     /// Key permissions are not checked until a worker's first request: see
     /// [`Handle::last_error`](n_and_i::Handle::last_error).
     ///
+    /// # Slow connections
+    ///
+    /// A request waits a quarter of the interval for a connection, and at least one second. That
+    /// includes the DNS lookup, TLS and the login. For a single server, the registry keeps one
+    /// unfinished attempt for up to 10 seconds, so a retry can finish it. The check at startup
+    /// allows 10 seconds too.
+    ///
+    /// Each retry also starts a new attempt, with a head start of a sixteenth of the interval, in
+    /// case a failover has moved the server's name. The kept attempt advances only during requests.
+    /// If none follows, its socket stays open until the registry is dropped.
+    ///
+    /// **With a cluster or sentinels, each attempt starts anew**, because an old one could lead to
+    /// a former primary. If connecting always takes longer than a request waits, workers never
+    /// connect. Use IP addresses or a longer interval then.
+    ///
     /// # Passwords and parameters
     ///
     /// Percent-encode the password: `%23` for `#`, `%2F` for `/`, `%3F` for `?` and `%40` for `@`.
@@ -142,8 +157,10 @@ impl RedisRegistry {
 
     /// Registers through connections that are opened from `client`. Nothing is sent yet.
     ///
-    /// The connect timeout is a quarter of the interval, and at least one second. The registry does
-    /// not see the client's URL, so it cannot warn of parameters that redis-rs ignores.
+    /// The connect timeout is a quarter of the interval, and at least one second. A retry can finish
+    /// [a slower attempt](Self::connect#slow-connections). The registry sets `TCP_NODELAY`, and
+    /// keeps the client's other TCP settings. It does not see the client's URL, so it cannot warn of
+    /// parameters that redis-rs ignores.
     pub fn from_client(client: redis::Client) -> Self {
         Self::new(Routes::new(connection::from_client(client)))
     }
@@ -157,7 +174,9 @@ impl RedisRegistry {
     /// a clone of a `ConnectionManager` leaves a demoted primary after a failover.
     ///
     /// Clones share a connection until its state is uncertain, and then call the factory again, one
-    /// call at a time. The factory should time out within an interval.
+    /// call at a time. The factory should time out within an interval. Its future is dropped with
+    /// the request that called it, which with partitions is after half an interval. So workers never
+    /// connect through a factory that always takes longer, as it may with a slow resolver.
     ///
     /// Disable the response timeout (`AsyncConnectionConfig::set_response_timeout(None)`), because
     /// the worker has its own. The client must not retry commands, because the worker decides which

@@ -97,14 +97,26 @@ impl Nodes {
     /// Starts at `address`, and follows redirects.
     async fn follow(
         &self,
+        address: ConnectionAddr,
+        key: Option<&str>,
+        config: &AsyncConnectionConfig,
+    ) -> Result<MultiplexedConnection, ConnectError> {
+        let opened = open(self.server_at(&address), config).await;
+        self.follow_from(address, opened, key, config).await
+    }
+
+    /// Starts with the result of connecting to `address`, and follows redirects.
+    pub(super) async fn follow_from(
+        &self,
         mut address: ConnectionAddr,
+        mut opened: RedisResult<MultiplexedConnection>,
         key: Option<&str>,
         config: &AsyncConnectionConfig,
     ) -> Result<MultiplexedConnection, ConnectError> {
         let mut redirects = 0;
         loop {
             let server = self.server_at(&address);
-            let mut connection = match open(server.clone(), config).await {
+            let mut connection = match opened {
                 Ok(connection) => connection,
                 Err(error) => return Err(explain(&server, error, config).await),
             };
@@ -123,6 +135,7 @@ impl Nodes {
             {
                 address = target;
                 redirects += 1;
+                opened = open(self.server_at(&address), config).await;
                 continue;
             }
             let is_useless = self.is_useless(&refusal);

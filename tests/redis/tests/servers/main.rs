@@ -25,6 +25,7 @@ mod routing;
 mod run_loop;
 mod scripts;
 mod sentinel_votes;
+mod slow_connections;
 mod slow_links;
 mod split_brain;
 mod tasks;

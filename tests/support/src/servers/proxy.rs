@@ -29,6 +29,7 @@ struct State {
     age: AtomicU32,
     silences_new: AtomicBool,
     is_cut: AtomicBool,
+    opening_delay_millis: AtomicU64,
     answer_delay_millis: AtomicU64,
     postgres_delay_millis: AtomicU64,
     connections: AtomicU32,
@@ -84,6 +85,13 @@ impl FaultProxy {
     /// Sets whether new connections are accepted and then stay silent for ever.
     pub fn silence_new(&self, is_silent: bool) {
         self.state.silences_new.store(is_silent, Ordering::SeqCst);
+    }
+
+    /// Holds back the first bytes of each new connection. To a client whose handshake waits for an
+    /// answer, that is like a slow resolver.
+    pub fn delay_new(&self, delay: Duration) {
+        let millis = u64::try_from(delay.as_millis()).expect("a test can wait for it");
+        self.state.opening_delay_millis.store(millis, Ordering::SeqCst);
     }
 
     /// Lets nothing through until [`heal`](Self::heal), on open and on new connections. Unlike with
@@ -181,11 +189,13 @@ fn forward(client: TcpStream, server: TcpStream, state: Arc<State>) {
     let _ = (client.set_nodelay(true), server.set_nodelay(true));
     let opened = state.age.load(Ordering::SeqCst);
     let starts_silent = state.silences_new.load(Ordering::SeqCst);
+    let mut delay = Duration::from_millis(state.opening_delay_millis.load(Ordering::SeqCst));
     state.connections.fetch_add(1, Ordering::SeqCst);
     let outbound = Arc::clone(&state);
     thread::spawn(move || {
         pump(from_client, server, &outbound.is_cut, |request| {
             outbound.requests.fetch_add(1, Ordering::SeqCst);
+            thread::sleep(std::mem::take(&mut delay));
             let silent = starts_silent || outbound.age.load(Ordering::SeqCst) != opened;
             if silent { Fate::Swallowed } else { outbound.fate_of_request(request) }
         });

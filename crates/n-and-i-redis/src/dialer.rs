@@ -1,0 +1,149 @@
+//! Opens connections to a single server, even if that takes longer than one request may.
+
+use std::io;
+use std::pin::pin;
+use std::time::{Duration, Instant};
+
+use async_lock::Mutex;
+use futures_util::future::{BoxFuture, Either, select};
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncConnectionConfig, Client, ConnectionInfo, RedisResult};
+
+use crate::runtime::{sleep, timeout};
+
+/// How long a slow connection may take to open, including the DNS lookup, TLS and the login.
+pub(crate) const ATTEMPT_LIFETIME: Duration = Duration::from_secs(10);
+
+/// The lower bound of [`connect_timeout`].
+const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Opens connections, and keeps one unfinished attempt when its caller gives up.
+///
+/// A slow path and a silent one look alike. So the next caller races the kept attempt, which wins
+/// if the resolver or the network is slow, against a new one, which wins after the silence.
+///
+/// No task drives the kept attempt. It advances only while a caller waits, and its socket stays
+/// open until the next call or until the dialer is dropped.
+///
+/// Do not use a dialer for a server that sentinels or cluster nodes have named. The kept attempt
+/// would outlive their answer, and could lead to a former primary.
+#[derive(Default)]
+pub(crate) struct Dialer {
+    kept: Mutex<Option<Attempt>>,
+}
+
+impl Dialer {
+    /// Connects within the [`connect_timeout`] of `interval`. All calls must name the same server.
+    pub(crate) async fn dial(
+        &self,
+        server: &ConnectionInfo,
+        interval: Duration,
+    ) -> RedisResult<MultiplexedConnection> {
+        let mut slot = self.kept.lock().await;
+        slot.take_if(|kept| kept.time_left().is_zero());
+        let mut new = Attempt::new(server.clone());
+        let mut cause = io::Error::from(io::ErrorKind::TimedOut).into();
+        let race = async {
+            if let Some(kept) = slot.as_mut() {
+                // A failover may have moved the server's name since the kept attempt looked it up.
+                // If the former primary answers again, the kept attempt is ahead and would win. So
+                // the new attempt gets a head start, which is ample wherever connecting is quick.
+                let fallback = pin!(async {
+                    sleep(interval / 16).await;
+                    kept.resume().await
+                });
+                match select(&mut new.connection, fallback).await {
+                    Either::Left((opened, _)) => return opened,
+                    Either::Right((Some(Ok(connection)), _)) => return Ok(connection),
+                    // This error may be outdated, so it must not end the new attempt. But if that
+                    // one times out, the error says more, for example that the password is wrong.
+                    Either::Right((Some(Err(error)), _)) => cause = error,
+                    Either::Right((None, _)) => {}
+                }
+            }
+            (&mut slot.insert(new).connection).await
+        };
+        let Some(opened) = timeout(connect_timeout(interval), race).await else {
+            return Err(cause);
+        };
+        *slot = None;
+        opened
+    }
+}
+
+struct Attempt {
+    started: Instant,
+    connection: BoxFuture<'static, RedisResult<MultiplexedConnection>>,
+}
+
+impl Attempt {
+    fn new(server: ConnectionInfo) -> Self {
+        // The dialer limits the attempt, and the worker limits its requests.
+        let config =
+            AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
+        let connection = Box::pin(async move { open(server, &config).await });
+        Self { started: Instant::now(), connection }
+    }
+
+    fn time_left(&self) -> Duration {
+        ATTEMPT_LIFETIME.saturating_sub(self.started.elapsed())
+    }
+
+    /// Waits for the result. Returns `None` if the attempt expires first.
+    async fn resume(&mut self) -> Option<RedisResult<MultiplexedConnection>> {
+        let opened = timeout(self.time_left(), &mut self.connection).await;
+        // Check again, because `timeout` prefers a result to its timer, however late it is polled.
+        if self.time_left().is_zero() { None } else { opened }
+    }
+}
+
+/// Returns how long one request waits for a connection to one server.
+pub(crate) fn connect_timeout(interval: Duration) -> Duration {
+    (interval / 4).max(MIN_CONNECT_TIMEOUT)
+}
+
+/// Opens a connection in one attempt.
+pub(crate) async fn open(
+    server: ConnectionInfo,
+    config: &AsyncConnectionConfig,
+) -> RedisResult<MultiplexedConnection> {
+    client(server)?.get_multiplexed_async_connection_with_config(config).await
+}
+
+/// Returns a client with `TCP_NODELAY`. Without it, Nagle's algorithm holds the login back until
+/// the end of the TLS handshake is acknowledged, which costs a round trip.
+pub(crate) fn client(server: ConnectionInfo) -> RedisResult<Client> {
+    let settings = server.tcp_settings().clone().set_nodelay(true);
+    Client::open(server.set_tcp_settings(settings))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use futures_lite::future::block_on;
+    use redis::IntoConnectionInfo;
+    use redis::io::tcp::{TcpSettings, socket2::TcpKeepalive};
+
+    use super::*;
+
+    #[test]
+    fn a_client_has_nodelay_and_keeps_its_other_tcp_settings() {
+        let settings = TcpSettings::default().set_keepalive(TcpKeepalive::new());
+        let server = "redis://localhost".into_connection_info().unwrap();
+        let client = client(server.set_tcp_settings(settings)).unwrap();
+        let settings = client.get_connection_info().tcp_settings();
+        assert!(settings.nodelay());
+        assert!(settings.keepalive().is_some());
+    }
+
+    #[test]
+    fn the_result_of_an_expired_attempt_is_discarded() {
+        let finished = |age| Attempt {
+            started: Instant::now().checked_sub(age).unwrap(),
+            connection: Box::pin(ready(Err(io::Error::other("a result").into()))),
+        };
+        assert!(block_on(finished(Duration::ZERO).resume()).is_some());
+        assert!(block_on(finished(ATTEMPT_LIFETIME).resume()).is_none());
+    }
+}
