@@ -17,7 +17,11 @@ must be like
   redis+unix:///path/to/socket
   redis+sentinel://user:password@host1:26379,host2:26379/service/0";
 
-/// The timeout for connecting, and for the queries of `inspect`.
+/// The timeout for connecting. It includes the DNS lookup, which takes 5 s for each dead name
+/// server, and the round trips of TLS and the login.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The timeout for the program's own queries.
 pub(crate) const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The server that stores a group.
@@ -77,7 +81,7 @@ pub(crate) fn client(url: &str, source: &str) -> Result<Locator, String> {
 /// Returns the timeouts for the program's own queries. Workers derive theirs from the interval.
 pub(crate) fn redis_timeouts() -> AsyncConnectionConfig {
     AsyncConnectionConfig::new()
-        .set_connection_timeout(Some(SERVER_TIMEOUT))
+        .set_connection_timeout(Some(CONNECT_TIMEOUT))
         .set_response_timeout(Some(SERVER_TIMEOUT))
 }
 

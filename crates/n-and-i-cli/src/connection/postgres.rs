@@ -6,7 +6,7 @@ use n_and_i_postgres::{ConnectError, DatabaseUrl, PostgresRegistry, UrlError};
 use sqlx::{Error, PgConnection};
 use tokio::time::timeout;
 
-use super::SERVER_TIMEOUT;
+use super::CONNECT_TIMEOUT;
 
 pub(super) const FORMS: &str = "  postgres://user:password@host:5432/database
   postgres://user@host/database?sslmode=verify-full    (TLS)
@@ -57,7 +57,7 @@ impl Database {
 
     /// Opens one connection. Unlike a pool, this reports why the server is unreachable.
     pub(crate) async fn connect(&self) -> Result<PgConnection, Error> {
-        let connected = timeout(SERVER_TIMEOUT, self.url.open_connection()).await;
+        let connected = timeout(CONNECT_TIMEOUT, self.url.open_connection()).await;
         connected.unwrap_or_else(|_| Err(Error::Io(std::io::ErrorKind::TimedOut.into())))
     }
 

@@ -6,7 +6,9 @@ mod parameters;
 mod postgres;
 mod sentinels;
 
-use n_and_i_test_support::{RedisServer, eventually};
+use std::time::Duration;
+
+use n_and_i_test_support::{FaultProxy, RedisServer, eventually};
 use rustix::process::{Pid, test_kill_process};
 
 use crate::child::{Program, program};
@@ -55,6 +57,22 @@ fn wait_for_pause(worker: &Program) -> usize {
 /// Waits until the worker's program has started more than `count` times.
 fn wait_for_restart(worker: &Program, count: usize) {
     eventually("the program starts again", || (worker.stdout().len() > count).then_some(()));
+}
+
+/// Returns a proxy whose connections take longer to open than a query of `inspect` may take.
+fn slow_proxy(server: u16) -> FaultProxy {
+    let proxy = FaultProxy::start(server);
+    proxy.delay_new(Duration::from_millis(5200));
+    proxy
+}
+
+#[test]
+#[ignore = "real fault scenario"]
+fn inspect_waits_for_a_slow_connection() {
+    let server = RedisServer::start();
+    let proxy = slow_proxy(server.port());
+    let (code, output) = run("inspect", &[&format!("--redis=redis://127.0.0.1:{}", proxy.port())]);
+    assert_eq!(code, Some(3), "{output}");
 }
 
 #[test]

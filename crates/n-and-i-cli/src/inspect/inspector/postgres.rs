@@ -42,17 +42,29 @@ impl PostgresSource {
     }
 
     pub(super) async fn snapshot(&mut self, analyzer: &mut Analyzer, report: &mut Report) {
-        if let Err(error) = in_time(self.fetch(analyzer, report)).await {
+        let fetched = match self.take_connection().await {
+            Ok(connection) => in_time(self.fetch(connection, analyzer, report)).await,
+            Err(error) => Err(error),
+        };
+        if let Err(error) = fetched {
             report.findings.push(self.unanswered(&error));
         }
     }
 
-    async fn fetch(&mut self, analyzer: &mut Analyzer, report: &mut Report) -> Result<(), Error> {
-        // An error drops the connection, so the next snapshot reconnects.
-        let mut connection = match self.connection.take() {
-            Some(connection) => connection,
-            None => self.database.connect().await?,
-        };
+    async fn take_connection(&mut self) -> Result<PgConnection, Error> {
+        match self.connection.take() {
+            Some(connection) => Ok(connection),
+            None => self.database.connect().await,
+        }
+    }
+
+    /// Fills in the report. An error drops the connection, so the next snapshot reconnects.
+    async fn fetch(
+        &mut self,
+        mut connection: PgConnection,
+        analyzer: &mut Analyzer,
+        report: &mut Report,
+    ) -> Result<(), Error> {
         let server =
             "SELECT concat_ws(' ', current_setting('server_version'), pg_is_in_recovery()::text)";
         let server = fetch(&mut connection, server).await?.unwrap_or_default();
@@ -109,6 +121,10 @@ impl PostgresSource {
         let remedy = match code(error).get(..2) {
             _ if matches!(error, Error::Configuration(_)) => "correct that setting",
             _ if is_about_tls(error) => "see that sslmode and the certificates are right",
+            _ if is_timeout(error) => {
+                "see that PostgreSQL runs there, that this computer can reach it, and that the DNS resolver \
+                 answers quickly"
+            }
             Some("28") => "see that the user and the password are right",
             Some("3D") => "create the database, or see that its name is right",
             Some("42") => "GRANT CONNECT ON DATABASE to this user",
@@ -169,6 +185,10 @@ fn is_about_tls(error: &Error) -> bool {
         Error::Io(cause) => cause.kind() == std::io::ErrorKind::InvalidData,
         _ => matches!(error, Error::Tls(_)),
     }
+}
+
+fn is_timeout(error: &Error) -> bool {
+    matches!(error, Error::Io(cause) if cause.kind() == std::io::ErrorKind::TimedOut)
 }
 
 async fn in_time<T>(query: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {

@@ -184,9 +184,17 @@ impl RedisSource {
         let address = address.clone().unwrap_or_else(|| self.locator.to_string());
         let remedy = match error.kind() {
             ErrorKind::AuthenticationFailed => "see that the user and the password are right",
+            _ if self.locator.has_sentinels() && error.is_timeout() => {
+                "see that all sentinels run and name the same primary, that this computer can reach it, and that the \
+                 DNS resolver answers quickly. If the primary is down, SENTINEL CKQUORUM tells whether they can fail over"
+            }
             _ if self.locator.has_sentinels() => {
                 "see that all sentinels run and name the same primary, and that this computer can reach it. If the \
                  primary is down, SENTINEL CKQUORUM tells whether they can fail over"
+            }
+            _ if error.is_timeout() => {
+                "see that Redis runs there, that this computer can reach it, and that the DNS resolver answers \
+                 quickly. For a group in PostgreSQL, use --postgres"
             }
             _ => {
                 "see that Redis runs there, and that this computer can reach it. For a group in PostgreSQL, use --postgres"

@@ -8,7 +8,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use n_and_i_test_support::{FailsAt, FaultProxy, PostgresServer, TestDatabase, failing_pooler};
 use rustix::process::Signal;
 
-use super::{run, wait_for_owner, wait_for_pause, wait_for_restart, worker};
+use super::{run, slow_proxy, wait_for_owner, wait_for_pause, wait_for_restart, worker};
 use crate::child::Program;
 
 const VERSION_1: &str = include_str!("version-1.pem");
@@ -49,6 +49,17 @@ fn a_worker_reads_the_password_file_again_and_logs_no_password() {
     let output = command.env("PGPASSFILE", file.path()).env("RUST_LOG", "trace").output().unwrap();
     let log = String::from_utf8_lossy(&output.stderr);
     assert!(log.contains("sqlx") && !log.contains("hunter"), "{log}");
+}
+
+#[test]
+#[ignore = "real fault scenario"]
+fn inspect_waits_for_a_slow_connection() {
+    let database = TestDatabase::create();
+    let proxy = slow_proxy(database.port());
+    let url =
+        database.url().replace(&format!(":{}/", database.port()), &format!(":{}/", proxy.port()));
+    let (_, output) = run("inspect", &["--postgres", &url, "--json"]);
+    assert!(output.contains(r#""state":"absent""#), "{output}");
 }
 
 #[test]

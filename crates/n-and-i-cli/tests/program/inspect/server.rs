@@ -95,6 +95,7 @@ fn a_server_that_does_not_answer_is_wrong() {
     let seen = report(&server.url(), &[]);
     server.resume();
     has_problems(&seen, &["timed out"]);
+    assert!(seen["findings"][0]["remedy"].to_string().contains("DNS resolver"), "{seen}");
     assert!(seen["state"].is_null(), "{seen}");
 
     server.kill();
