@@ -48,7 +48,7 @@ pub(crate) async fn connect(locator: &Locator) -> Result<(), ConnectError> {
 }
 
 async fn check(locator: &Locator) -> Result<(), ConnectError> {
-    // Allow as long as the workers will. They keep no attempt to a server that sentinels have named.
+    // Allow as long as a kept attempt has. Workers keep none if sentinels name the server.
     let connect_timeout = if locator.has_sentinels() { STEP_TIMEOUT } else { ATTEMPT_LIFETIME };
     let config = AsyncConnectionConfig::new()
         .set_connection_timeout(Some(connect_timeout))

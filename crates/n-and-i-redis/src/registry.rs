@@ -159,10 +159,10 @@ impl RedisRegistry {
 
     /// Registers through connections that are opened from `client`. Nothing is sent yet.
     ///
-    /// The connect timeout is a quarter of the interval, and at least one second. A retry can finish
-    /// [a slower attempt](Self::connect#slow-connections). The registry sets `TCP_NODELAY`, and
-    /// keeps the client's other TCP settings. It does not see the client's URL, so it cannot warn of
-    /// parameters that redis-rs ignores.
+    /// The connect timeout is a quarter of the interval, and at least one second. A retry can
+    /// finish [a slower attempt](Self::connect#slow-connections). The registry sets `TCP_NODELAY`,
+    /// and keeps the client's other TCP settings. It does not see the client's URL, so it cannot
+    /// warn of parameters that redis-rs ignores.
     pub fn from_client(client: redis::Client) -> Self {
         Self::new(Routes::new(connection::from_client(client)))
     }
@@ -177,8 +177,8 @@ impl RedisRegistry {
     ///
     /// Clones share a connection until its state is uncertain, and then call the factory again, one
     /// call at a time. The factory should time out within an interval. Its future is dropped with
-    /// the request that called it, which with partitions is after half an interval. So workers never
-    /// connect through a factory that always takes longer, as it may with a slow resolver.
+    /// the request that called it, which with partitions is after half an interval. So workers
+    /// never connect through a factory that always takes longer, as it may with a slow resolver.
     ///
     /// Disable the response timeout (`AsyncConnectionConfig::set_response_timeout(None)`), because
     /// the worker has its own. The client must not retry commands, because the worker decides which
