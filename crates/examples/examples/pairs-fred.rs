@@ -11,15 +11,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let url = env::var("REDIS_URL").unwrap_or("redis://127.0.0.1".into());
     let mut server = fred::prelude::Config::from_url(&url)?;
     server.fail_fast = false; // retry if Redis is not up yet
-    let timeout = Duration::from_secs(1); // well below the interval
+    // fred's default timeouts suit a single server. For Cluster and Sentinel, see `n_and_i_fred`.
     let client = Builder::from_config(server)
-        .with_connection_config(|connection| {
-            connection.connection_timeout = timeout;
-            connection.internal_command_timeout = timeout;
-            connection.unresponsive.max_timeout = Some(timeout);
-            connection.unresponsive.interval = timeout / 3;
-            connection.max_redirections = 0;
-        })
         .set_policy(ReconnectPolicy::new_exponential(0, 100, 1_000, 2)) // 0: unlimited attempts
         .build()?;
     client.init().await?;
