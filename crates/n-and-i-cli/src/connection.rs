@@ -19,7 +19,7 @@ must be like
 
 /// The timeout for connecting. It includes the DNS lookup, which takes 5 s for each dead name
 /// server, and the round trips of TLS and the login.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The timeout for the program's own queries.
 pub(crate) const SERVER_TIMEOUT: Duration = Duration::from_secs(5);

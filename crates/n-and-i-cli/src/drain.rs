@@ -13,7 +13,7 @@ use n_and_i_postgres::PostgresRegistry;
 use n_and_i_redis::RedisRegistry;
 use tokio::time::{sleep, timeout};
 
-use crate::connection::{Database, SERVER_TIMEOUT, Store, code};
+use crate::connection::{CONNECT_TIMEOUT, Database, SERVER_TIMEOUT, Store, code};
 use crate::drain::progress::{Progress, Step};
 use crate::escape;
 use crate::output::ignore_closed_pipe;
@@ -21,6 +21,9 @@ use crate::output::ignore_closed_pipe;
 pub(crate) use crate::drain::progress::Action;
 
 const POLL_PERIOD: Duration = Duration::from_millis(200);
+/// A request that fails after this long has probably timed out. A registry waits at least a second
+/// for a connection.
+const SLOW_FAILURE: Duration = Duration::from_millis(900);
 /// The SQLSTATE codes for a missing table and a missing schema.
 const NOT_INSTALLED: [&str; 2] = ["42P01", "3F000"];
 
@@ -46,7 +49,7 @@ pub(crate) async fn run(order: Order) -> io::Result<ExitCode> {
             order.report_no_group()
         }
         Store::Postgres(database) => {
-            let registry = timeout(SERVER_TIMEOUT, database.registry(1)).await;
+            let registry = timeout(CONNECT_TIMEOUT, database.registry(1)).await;
             order.run_on(&registry.map_err(server_error)?.map_err(server_error)?).await
         }
     }
@@ -67,7 +70,7 @@ fn server_error(error: impl std::fmt::Display) -> io::Error {
 impl Order {
     async fn run_on(&self, registry: &impl Registry) -> io::Result<ExitCode> {
         let started = Instant::now();
-        let Some(view) = self.read(registry).await.map_err(server_error)? else {
+        let Some(view) = self.first_read(registry).await.map_err(server_error)? else {
             return self.report_no_group();
         };
         let worker = select::find(&view, &self.worker).map_err(io::Error::other)?;
@@ -116,6 +119,23 @@ impl Order {
             progress.accepted(stamp);
         }
         Ok(step)
+    }
+
+    /// Reads the view, and retries after a timeout. Connecting may take longer than a request
+    /// waits, and the registry keeps the unfinished attempt for the retry.
+    async fn first_read(
+        &self,
+        registry: &impl Registry,
+    ) -> Result<Option<View>, RegistrationError> {
+        let deadline = Instant::now() + CONNECT_TIMEOUT;
+        loop {
+            let sent = Instant::now();
+            match self.read(registry).await {
+                Err(RegistrationError::NotExecuted(_) | RegistrationError::Unknown(_))
+                    if sent.elapsed() >= SLOW_FAILURE && Instant::now() < deadline => {}
+                result => return result,
+            }
+        }
     }
 
     async fn read(&self, registry: &impl Registry) -> Result<Option<View>, RegistrationError> {

@@ -76,6 +76,17 @@ fn inspect_waits_for_a_slow_connection() {
 }
 
 #[test]
+fn drain_waits_for_a_slow_connection() {
+    let server = RedisServer::start();
+    let proxy = FaultProxy::start(server.port());
+    // Longer than a request of `drain` waits for a connection.
+    proxy.delay_new(Duration::from_millis(1200));
+    let url = format!("--redis=redis://127.0.0.1:{}", proxy.port());
+    let (code, output) = run("drain", &["a:80", &url]);
+    assert_eq!(code, Some(3), "{output}");
+}
+
+#[test]
 fn a_worker_needs_no_ping() {
     let renamed = RedisServer::start_with(&["--rename-command", "PING", ""]);
     let forbidden = RedisServer::start();

@@ -63,6 +63,19 @@ fn inspect_waits_for_a_slow_connection() {
 }
 
 #[test]
+#[ignore = "real fault scenario"]
+fn drain_waits_for_a_slow_connection() {
+    let database = TestDatabase::create();
+    let _worker = Program::run(&mut worker(&["--postgres", &database.url()]));
+    wait_for_owner(&["--postgres", &database.url()]);
+    let proxy = slow_proxy(database.port());
+    let url =
+        database.url().replace(&format!(":{}/", database.port()), &format!(":{}/", proxy.port()));
+    let (_, output) = run("drain", &["a:80", "--postgres", &url]);
+    assert!(output.contains("--force"), "{output}");
+}
+
+#[test]
 fn a_worker_waits_out_an_outage_of_a_proxy_but_not_its_refusal() {
     let proxy =
         FaultProxy::start(failing_pooler(FailsAt::Login, "XX000", "Tenant or user not found"));
