@@ -1,0 +1,45 @@
+//! The one timer of the pairs driver.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use n_and_i_core::Instant;
+
+/// The runtime's sleep, which is replaced only when it has to be.
+pub(super) struct Timer<'a, F> {
+    /// `None` unless the timer is set and has not fired yet.
+    sleep: Pin<&'a mut Option<F>>,
+    /// The deadline that was set last.
+    deadline: Option<Instant>,
+}
+
+impl<'a, F: Future<Output = ()>> Timer<'a, F> {
+    pub(super) fn new(sleep: Pin<&'a mut Option<F>>) -> Self {
+        Self { sleep, deadline: None }
+    }
+
+    /// Makes the timer fire at `deadline`, or stops it. `start` returns a new sleep.
+    pub(super) fn set(
+        &mut self,
+        deadline: Option<Instant>,
+        now: Instant,
+        start: impl FnOnce(Duration) -> F,
+    ) {
+        // The runtime's timer may stand still during a system suspend, while the clock goes on. So
+        // an overdue sleep is replaced by one that ends at once.
+        let is_overdue = deadline.is_some_and(|deadline| deadline <= now);
+        if self.sleep.is_none() || deadline != self.deadline || is_overdue {
+            self.deadline = deadline;
+            self.sleep.set(deadline.map(|deadline| start(deadline.saturating_duration_since(now))));
+        }
+    }
+
+    /// Is ready, once, when the timer fires.
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(sleep) = self.sleep.as_mut().as_pin_mut() else { return Poll::Pending };
+        ready!(sleep.poll(cx));
+        self.sleep.set(None);
+        Poll::Ready(())
+    }
+}
