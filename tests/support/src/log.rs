@@ -15,6 +15,7 @@ pub struct Log {
     events: Arc<Mutex<Vec<Event>>>,
     /// The prefix of the targets to keep.
     targets: &'static str,
+    panics_at: Option<&'static str>,
 }
 
 /// One event that was logged.
@@ -34,6 +35,11 @@ impl Log {
     /// Returns a log that keeps the events of any target.
     pub fn of_all_targets() -> Self {
         Self { targets: "", ..Self::default() }
+    }
+
+    /// Returns a log that panics at an event with this message, like a writer whose pipe is closed.
+    pub fn panicking_at(message: &'static str) -> Self {
+        Self { panics_at: Some(message), ..Self::default() }
     }
 
     /// Removes the events so far, and returns each as `LEVEL message field=value`. All must be from
@@ -72,7 +78,7 @@ impl Default for Log {
         // the event for this log too.
         static SECOND: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::new()));
         LazyLock::force(&SECOND);
-        Self { events: Arc::default(), targets: "n_and_i" }
+        Self { events: Arc::default(), targets: "n_and_i", panics_at: None }
     }
 }
 
@@ -85,6 +91,7 @@ impl Subscriber for Log {
         let mut fields = Fields::default();
         event.record(&mut fields);
         let message = fields.0.remove("message").unwrap_or_default();
+        assert!(self.panics_at != Some(&message), "a broken log, as this test wants it");
         let (target, level) = (event.metadata().target(), *event.metadata().level());
         let event = Event { target, level, message, fields: fields.0 };
         self.events.lock().unwrap_or_else(PoisonError::into_inner).push(event);

@@ -1,4 +1,4 @@
-//! What is left of a worker after its registry or its clock has panicked.
+//! What is left of a worker after its registry, its clock or its log has panicked.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use n_and_i::{Instant, Runtime, discover};
 use n_and_i_test_support::manual::{Driver, INTERVAL, Loop, Time, partitioned, start};
-use n_and_i_test_support::{Fault, Server};
+use n_and_i_test_support::{Fault, Log, Server};
 
 /// The manual clock, which panics at every reading while it is broken.
 #[derive(Default)]
@@ -82,6 +82,20 @@ fn a_loop_over_next_can_tell_a_panic_from_a_shutdown() {
         assert!(pin!(read_to_end).poll(&mut Context::from_waker(Waker::noop())).is_ready());
         assert_eq!(peers.has_panicked(), panics);
     }
+}
+
+#[test]
+fn the_stream_ends_if_the_log_panics_at_the_stop() {
+    let (time, _registry, mut driver, mut peers) = start();
+    let _logging = tracing::subscriber::set_default(Log::panicking_at("discover stopped"));
+    peers.stop();
+    time.advance(10 * INTERVAL);
+    catch_unwind(AssertUnwindSafe(|| driver.poll())).expect_err("the log panics");
+
+    let cx = &mut Context::from_waker(Waker::noop());
+    assert!(pin!(peers.handle().after_stop(Duration::ZERO)).poll(cx).is_ready());
+    let read_to_end = async { while peers.next().await.is_some() {} };
+    assert!(pin!(read_to_end).poll(cx).is_ready());
 }
 
 #[test]
