@@ -140,6 +140,17 @@ fn a_repeat_under_a_new_stamp_is_counted_again() {
     }
 }
 
+/// The recreated counter then equals the count in the guard, which is the smallest possible loss.
+#[test]
+fn a_counter_that_is_lost_at_one_issues_its_index_again_only_under_a_new_stamp() {
+    let open = OpenInterval::new();
+    let first = open.register(1);
+    open.server.command::<u32>(&["DEL", &open.counter_key(&first)]);
+    let second = open.register(2);
+    assert_eq!((second.interval, second.index), (first.interval, first.index));
+    assert_ne!(second.stamp, first.stamp);
+}
+
 #[test]
 fn a_repeat_after_the_loss_of_the_guard_does_not_revive_the_old_stamp() {
     let open = OpenInterval::new();
