@@ -1,11 +1,11 @@
 //! Opens connections to a single server, even if that takes longer than one request may.
 
 use std::io;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::time::{Duration, Instant};
 
 use async_lock::Mutex;
-use futures_util::future::{BoxFuture, Either, select};
+use futures_util::future::{BoxFuture, Either, MaybeDone, join, maybe_done, select};
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, ConnectionInfo, RedisResult};
 
@@ -41,18 +41,17 @@ impl Dialer {
     ) -> RedisResult<MultiplexedConnection> {
         let mut slot = self.kept.lock().await;
         slot.take_if(|kept| kept.time_left().is_zero());
-        let mut new = Attempt::new(server.clone());
+        let started = Instant::now();
+        let mut new = start(server.clone());
         let mut cause = io::Error::from(io::ErrorKind::TimedOut).into();
         let race = async {
             if let Some(kept) = slot.as_mut() {
                 // A failover may have moved the server's name since the kept attempt looked it up.
                 // If the former primary answers again, the kept attempt is ahead and would win. So
-                // the new attempt gets a head start, which is ample wherever connecting is quick.
-                let fallback = pin!(async {
-                    sleep(interval / 16).await;
-                    kept.resume().await
-                });
-                match select(&mut new.connection, fallback).await {
+                // its result counts only after a delay.
+                let delay = sleep(head_start(interval, kept.time_left()));
+                let fallback = pin!(kept.resume(delay));
+                match select(&mut new, fallback).await {
                     Either::Left((opened, _)) => return opened,
                     Either::Right((Some(Ok(connection)), _)) => return Ok(connection),
                     // This error may be outdated, so it must not end the new attempt. But if that
@@ -61,7 +60,9 @@ impl Dialer {
                     Either::Right((None, _)) => {}
                 }
             }
-            (&mut slot.insert(new).connection).await
+            let attempt = slot.insert(Attempt { started, connection: maybe_done(new) });
+            (&mut attempt.connection).await;
+            attempt.take_result().expect("the attempt has just finished")
         };
         let Some(opened) = timeout(connect_timeout(interval), race).await else {
             return Err(cause);
@@ -71,30 +72,43 @@ impl Dialer {
     }
 }
 
+type Opening = BoxFuture<'static, RedisResult<MultiplexedConnection>>;
+
+fn start(server: ConnectionInfo) -> Opening {
+    // The dialer limits the attempt, and the worker limits its requests.
+    let config =
+        AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
+    Box::pin(async move { open(server, &config).await })
+}
+
 struct Attempt {
     started: Instant,
-    connection: BoxFuture<'static, RedisResult<MultiplexedConnection>>,
+    /// Holds the result too, in case the caller is cancelled before it may use it.
+    connection: MaybeDone<Opening>,
 }
 
 impl Attempt {
-    fn new(server: ConnectionInfo) -> Self {
-        // The dialer limits the attempt, and the worker limits its requests.
-        let config =
-            AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
-        let connection = Box::pin(async move { open(server, &config).await });
-        Self { started: Instant::now(), connection }
-    }
-
     fn time_left(&self) -> Duration {
         ATTEMPT_LIFETIME.saturating_sub(self.started.elapsed())
     }
 
-    /// Waits for the result. Returns `None` if the attempt expires first.
-    async fn resume(&mut self) -> Option<RedisResult<MultiplexedConnection>> {
-        let opened = timeout(self.time_left(), &mut self.connection).await;
+    /// Drives the attempt, and returns its result no sooner than after `delay`. Returns `None` if
+    /// the attempt expires first.
+    async fn resume(&mut self, delay: impl Future) -> Option<RedisResult<MultiplexedConnection>> {
+        timeout(self.time_left(), join(&mut self.connection, delay)).await?;
         // Check again, because `timeout` prefers a result to its timer, however late it is polled.
-        if self.time_left().is_zero() { None } else { opened }
+        if self.time_left().is_zero() { None } else { self.take_result() }
     }
+
+    fn take_result(&mut self) -> Option<RedisResult<MultiplexedConnection>> {
+        Pin::new(&mut self.connection).take_output()
+    }
+}
+
+/// Returns how long a new attempt has priority over a kept one. That is most of its time, unless
+/// the kept attempt would expire meanwhile.
+fn head_start(interval: Duration, time_left: Duration) -> Duration {
+    (time_left / 2).clamp(interval / 16, interval / 5)
 }
 
 /// Returns how long one request waits for a connection to one server.
@@ -138,12 +152,21 @@ mod tests {
     }
 
     #[test]
+    fn the_head_start_ends_before_the_kept_attempt_expires() {
+        let interval = Duration::from_secs(7);
+        assert_eq!(head_start(interval, ATTEMPT_LIFETIME), interval / 5);
+        // A worker with pairs retries an interval after its request has timed out.
+        let time_left = ATTEMPT_LIFETIME.saturating_sub(connect_timeout(interval) + interval);
+        assert!(head_start(interval, time_left) < time_left);
+    }
+
+    #[test]
     fn the_result_of_an_expired_attempt_is_discarded() {
         let finished = |age| Attempt {
             started: Instant::now().checked_sub(age).unwrap(),
-            connection: Box::pin(ready(Err(io::Error::other("a result").into()))),
+            connection: MaybeDone::Done(Err(io::Error::other("a result").into())),
         };
-        assert!(block_on(finished(Duration::ZERO).resume()).is_some());
-        assert!(block_on(finished(ATTEMPT_LIFETIME).resume()).is_none());
+        assert!(block_on(finished(Duration::ZERO).resume(ready(()))).is_some());
+        assert!(block_on(finished(ATTEMPT_LIFETIME).resume(ready(()))).is_none());
     }
 }

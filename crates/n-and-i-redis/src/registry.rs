@@ -62,7 +62,7 @@ impl RedisRegistry {
     /// unfinished attempt for up to 10 seconds, so a retry can finish it. The check at startup
     /// allows 10 seconds too.
     ///
-    /// Each retry also starts a new attempt, with a head start of a sixteenth of the interval, in
+    /// Each retry also starts a new attempt, with priority for up to a fifth of the interval, in
     /// case a failover has moved the server's name. The kept attempt advances only during requests.
     /// If none follows, its socket stays open until the registry is dropped. After repeated
     /// failures, a worker with pairs waits a whole interval between retries. So at an interval of

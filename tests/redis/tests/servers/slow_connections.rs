@@ -93,9 +93,11 @@ async fn a_kept_attempt_does_not_lead_back_to_a_replaced_server() {
         abandon_attempt(&registry, &proxy).await;
         // The name moves, and then the former primary wakes up and answers before its successor.
         proxy.redirect(new.port());
-        proxy.delay_new(Duration::from_millis(100));
+        // The successor is distant, but a request waits long enough for it.
+        proxy.delay_new(Duration::from_secs(2));
         old.resume();
-        register(&registry).await.unwrap();
+        let group = group("distant", Duration::from_secs(30), None);
+        registry.register(Request::new(&group, Stamp::from_u128(1), None)).await.unwrap();
         assert_eq!(old.command::<u32>(&["DBSIZE"]), 0);
     }
 }
