@@ -1,274 +1,209 @@
-//! Applies the numbered rules of [`crate::rules::pairs`].
+//! Applies the rules of [`crate::rules::pairs`] to a reply, a failure and the passing of time.
 //!
-//! They keep a task from having two owners. A lease is timed from when its request was sent, so
-//! delay can only shorten it. And whenever leases may exist that the worker cannot account for (at
-//! its start, after a clock step, after a refusal), it owns nothing until they must have ended.
+//! | rule | applied in | computed by |
+//! |---|---|---|
+//! | 1. a pair comes from one interval | [`Machine::apply_reply`] | `Membership::pair_implied_by` |
+//! | 2. two intervals agree | [`Machine::apply_reply`] | [`Share::owns`] |
+//! | 3. the end of a lease | [`Machine::apply_reply`] | [`Deadlines::of_reply`] |
+//! | 4. turns | [`Machine::apply_reply`] | [`Deadlines::of_reply`], `Timing::turn` |
+//! | 5. the clock ends a lease | [`Machine::expire_due`] | |
+//! | 6. timeouts | [`Machine::apply_timeout`] | `Requests::{send, admit}`, `Machine::request_output` |
+//! | 7. retries | [`Machine::apply_failure`] | [`super::retries`] |
+//! | 8. stamps | [`Machine::apply_reply`] | `Membership::pair_implied_by` |
+//! | 9. clock steps | [`Machine::synchronize`] | [`ServerClock::observe`], [`super::waiting_period`] |
+//! | 10. one interval per group | [`Machine::apply_failure`], [`Machine::apply_reply`] | [`super::waiting_period`] |
+//! | the drain deadline | [`Machine::own`] | [`Deadlines::of_reply`] |
+//! | the fencing token | [`Machine::own`] | [`Lease::token`](crate::Lease::token) |
+//!
+//! The registry has a part in rules 6, 7, 8 and 10. For Redis, that part is `register.lua` in the
+//! crate `n-and-i`.
 
-use super::hand_off::HandOffPhase;
-use super::{Machine, NEVER};
-use crate::pairs::clock::ServerClock;
-use crate::pairs::outbox::OutputKind;
+use super::Machine;
+use super::clock::{Sample, ServerClock};
+use super::deadlines::Deadlines;
+use super::outbox::OutputKind;
+use super::requests::Request;
 use crate::pairs::output::Reason;
-use crate::pairs::registration::{AttemptId, Rejected, Reply};
-use crate::pairs::share::{Pair, Share};
-use crate::time::{Instant, NANOS_PER_MILLI, ServerTime};
+use crate::pairs::registration::{Failure, Reply};
+use crate::pairs::share::Share;
+use crate::time::{Instant, ServerTime};
 
 impl Machine {
-    /// Checks that an outcome belongs to the request in flight, which must be of the kind that
-    /// `is_hand_off` says and must not have timed out (rule 6). Returns `now` in nanoseconds, but
-    /// no time before the request was sent.
-    pub(super) fn admit(
-        &self,
-        now: Instant,
-        attempt: AttemptId,
-        is_hand_off: bool,
-    ) -> Result<u64, Rejected> {
-        let now = now.as_nanos().max(self.sent);
-        if self.in_flight() == Some(attempt)
-            && self.is_hand_off == is_hand_off
-            && now < self.request_deadline()
-        {
-            Ok(now)
-        } else {
-            Err(Rejected::NotInFlight { attempt })
+    /// Applies a valid reply to the registration in flight.
+    pub(super) fn apply_reply(&mut self, now: Instant, reply: &Reply) {
+        self.outbox.withdraw_request();
+        self.retries.reset();
+
+        // Rule 9: after a start or a clock step, wait out the leases that others may hold.
+        let sample = self.synchronize(now, reply.at);
+
+        // Rule 10: do the same if a group with other settings has refused this worker before.
+        self.waiting_period.wait_out_refusal(now, self.timing);
+
+        // Rule 3: the lease ends a gap after the next turn.
+        let deadlines = Deadlines::of_reply(self.timing, sample, reply);
+
+        // Rule 4: register again at that turn.
+        self.requests.schedule(deadlines.turn);
+
+        // Rules 1 and 8: pair the previous index with the count on which its counter closed.
+        let previous = self.membership.valid_pair();
+        let pair = self.membership.register(reply, deadlines.expiry);
+
+        // Rule 2: own only the tasks on which two consecutive pairs agree.
+        match (pair, previous) {
+            (Some(pair), Some(previous)) if self.waiting_period.is_over(now) => {
+                self.own(Share::new(pair, previous), reply.interval, deadlines);
+            }
+            _ => self.drop_lease(Reason::Rebalancing),
         }
+        self.outbox.report_registration(now, previous);
+
+        // Rule 5: the new deadlines count from when the request was sent. After a slow reply they
+        // may have passed already, and the caller must not get a lease that is over.
+        self.expire_due(now);
     }
 
-    /// Starts a new attempt, which abandons any request in flight.
-    pub(super) fn queue_registration(&mut self, now: u64) {
-        self.attempts += 1;
-        self.in_flight = true;
-        self.is_hand_off = false;
-        self.sent = now;
-        self.register_at = NEVER;
-        self.outbox.push(OutputKind::Register);
+    /// Rule 7: retries a failed request, unless the retry could be counted twice.
+    pub(super) fn apply_failure(&mut self, now: Instant, failure: Failure) {
+        self.outbox.withdraw_request();
+        self.retries.count_failure();
+        match failure {
+            Failure::Unknown => self.requests.schedule(self.turn_in_next_interval(now)),
+            // A worker without a valid index has no turn to keep, so it skips the quick retries.
+            Failure::NotExecuted | Failure::Repeatable if !self.membership.is_valid() => {
+                self.back_off(now);
+            }
+            Failure::NotExecuted | Failure::Repeatable => {
+                let due = self.retries.retry_quickly(self.requests.sent(), now, self.timing);
+                self.register_at(due, now);
+            }
+            // Rule 6: the request has missed its deadline. The refusal carries the server's time.
+            // Adopt it, or the retry would get its deadline from the same wrong estimate of the
+            // server's clock, and be refused too.
+            Failure::TooLate { at } => {
+                if at <= ServerTime::MAX {
+                    self.synchronize(now, at);
+                }
+                self.back_off(now);
+            }
+            // Rule 10: a group with other settings runs. Remember its interval, to wait out its
+            // leases once this worker is admitted.
+            Failure::Mismatch { interval } => {
+                self.waiting_period.record_refusal(interval);
+                self.back_off(now);
+            }
+        }
+        self.outbox.report_failure(now);
     }
 
-    /// Ends the attempt in flight, and withdraws its outputs if the caller has not polled them yet.
-    pub(super) fn end_attempt(&mut self) {
-        self.in_flight = false;
-        self.is_hand_off = false;
-        self.outbox.cancel(OutputKind::Register);
-        self.outbox.cancel(OutputKind::RegistrationFailed);
+    /// Registers, because the worker's turn or a retry is due, or because the registration in
+    /// flight has timed out (rule 6).
+    pub(super) fn apply_timeout(&mut self, now: Instant) {
+        if self.requests.in_flight().is_some() {
+            self.retries.count_failure();
+            self.outbox.report_timeout(now);
+        }
+        self.send(now, Request::Registration);
     }
 
-    /// Expires the lease and the last registration by the local clock alone (rule 5).
-    pub(super) fn expire_due(&mut self, now: u64) {
-        if self.owned.is_some() && now >= self.lease_end {
+    /// Rule 5: expires the lease and the last registration by the local clock alone. Every input
+    /// begins with this.
+    pub(super) fn expire_due(&mut self, now: Instant) {
+        if let Some(ends) = self.ownership.ends()
+            && now >= ends
+        {
             // A lease lasts at most `(1 + g) · T` (rule 3). When others join, the worker's next
             // turn can move beyond that, so the lease ends before a renewal is even due. Nothing
             // has failed then, and the caller hears of a rebalance instead of an expiry.
-            if self.in_flight || self.failures > 0 || self.register_at < self.lease_end {
+            if self.requests.is_idle_until(ends) && !self.retries.has_failed() {
+                self.drop_lease(Reason::Rebalancing);
+            } else {
                 self.report_expiry(now);
                 self.drop_lease(Reason::Expired);
-            } else {
-                self.drop_lease(Reason::Rebalancing);
             }
         }
-        if now >= self.expire_at {
+        // At the very end of the clock's range, even a missing registration counts as expired.
+        if now >= self.membership.expiry().unwrap_or(Instant::MAX) {
             self.report_expiry(now);
-            self.drop_registration();
+            self.drop_lease(Reason::Expired);
+            self.membership.expire();
         }
     }
 
-    /// Reports an expiry once, although the lease and the registration may end at different times.
-    fn report_expiry(&mut self, now: u64) {
-        if let Some(clock) = self.clock
-            && !self.expiry_reported
-        {
-            self.expiry_reported = true;
-            self.outbox.expired_interval = self.interval;
-            self.outbox.expired_after = now.saturating_sub(clock.sent);
-            self.outbox.push(OutputKind::LeaseExpired);
-        }
-    }
-
-    /// Records that the reply to the latest request arrived at `received`, with the server time
-    /// `at`. A step of the server's clock drops the lease and blocks ownership for two intervals
-    /// (rule 9).
-    pub(super) fn synchronize(&mut self, received: u64, at: ServerTime) {
-        let clock = ServerClock { sent: self.sent, received, at };
-        self.outbox.set_skew(self.clock.map(|before| clock.skew_since(&before)));
-        if self.clock.is_none() {
+    /// Rule 9: checks the server's time `at` in a reply that has arrived `now`. After a step of the
+    /// server's clock, the worker starts over as after a restart.
+    pub(super) fn synchronize(&mut self, now: Instant, at: ServerTime) -> Sample {
+        let sample = Sample { sent: self.requests.sent(), received: now, at };
+        let Some(clock) = &mut self.clock else {
             // A first reply has no earlier sample to be compared with. If the server's clock has
             // just leapt ahead, other workers still hold leases that look expired by that clock. So
             // wait until those have ended.
-            self.wait_out_current_leases(received);
-        }
-        // A slow round trip allows a wide range of server times, which can hide a step both from
-        // that reply and from the next. So also compare with the fastest sample of the last 2.5
-        // intervals. Older ones do not count, because mere drift adds up and would pass for a step.
-        let max_age = 5 * self.timing.interval_nanos() / 2;
-        let recent_fastest = self
-            .fastest_sample
-            .filter(|sample| received.saturating_sub(sample.received) <= max_age);
-        let tolerance = self.timing.gap_nanos() / 4;
-        let mut earlier_samples = self.clock.iter().chain(&recent_fastest);
-        let has_stepped = earlier_samples.any(|before| clock.stepped_since(before, tolerance));
-        // A sample from before a step must go, or every later reply would report that step again.
-        self.fastest_sample = match recent_fastest {
-            Some(fastest) if !has_stepped && fastest.round_trip() < clock.round_trip() => {
-                Some(fastest)
-            }
-            _ => Some(clock),
+            self.waiting_period.wait_out_current_leases(now, self.timing);
+            self.clock = Some(ServerClock::new(sample));
+            return sample;
         };
+        let has_stepped = clock.observe(sample, self.timing);
         if has_stepped {
             self.drop_lease(Reason::ClockStepped);
-            self.drop_registration();
-            self.own_from =
-                self.own_from.max(received.saturating_add(2 * self.timing.interval_nanos()));
+            self.membership.expire();
+            self.waiting_period.wait_out_clock_step(now, self.timing);
             self.outbox.push(OutputKind::ClockStepped);
         }
-        self.clock = Some(clock);
+        sample
     }
 
-    /// Blocks ownership until every lease that exists now has expired and drained. That takes at
-    /// most `1.5 · T`, the limit of any drain deadline, plus a margin for clock drift (rule 9).
-    pub(super) fn wait_out_current_leases(&mut self, now: u64) {
-        let span = self.with_drift_margin(3 * self.timing.interval_nanos() / 2);
-        self.own_from = self.own_from.max(now.saturating_add(span));
+    /// Rule 7: schedules the next attempt after a pause that grows with each failure.
+    pub(super) fn back_off(&mut self, now: Instant) {
+        self.requests.schedule(now.saturating_add(self.retries.backoff(self.timing)));
     }
 
-    /// If a group with other parameters has refused the worker before, blocks ownership until that
-    /// group's leases have expired (rule 10). The registry may admit the worker now only because it
-    /// has lost that group's data. The leases predate this registration, and last at most two of
-    /// that group's intervals.
-    pub(super) fn wait_out_refusal(&mut self, now: u64) {
-        if self.refused_by_millis != 0 {
-            let their_longest_lease = 2 * u64::from(self.refused_by_millis) * NANOS_PER_MILLI;
-            let wait = self.with_drift_margin(their_longest_lease);
-            self.own_from = self.own_from.max(now.saturating_add(wait));
-            self.refused_by_millis = 0;
+    /// Rule 7: returns when to retry a registration that may have been counted. That is at the
+    /// worker's turn in the next interval, so that no interval counts it twice, or one interval from
+    /// now if the server's time or the group's size is unknown.
+    fn turn_in_next_interval(&self, now: Instant) -> Instant {
+        match (self.clock, self.membership.turn(self.timing)) {
+            (Some(clock), Some(turn)) => clock.next_interval(now, self.timing).saturating_add(turn),
+            _ => now.saturating_add(self.timing.interval()),
         }
     }
 
-    /// Returns the pair that the worker's previous index makes with the count `reply.replicas`. It
-    /// is `None` unless both come from the same interval, and that interval has lost no counts in
-    /// between (rules 1 and 8). The stamp would differ after such a loss.
-    pub(super) fn pair_implied_by(&self, reply: &Reply) -> Option<Pair> {
-        let stamp = self.stamp?;
-        let is_next_interval = self.interval.checked_add(1) == Some(reply.interval);
-        if is_next_interval && reply.previous_stamp == Some(stamp) {
-            // Only the legacy protocol sets `is_kept`. Its workers keep their indices, so the
-            // reply's index holds for the previous interval too.
-            let index = if reply.is_kept { reply.index } else { self.index };
-            Pair::new(index, reply.replicas?)
-        } else {
-            None
+    // ---- steps that change the state and queue the output for it ----
+
+    /// Acquires or renews the lease on `share`, for a registration in `interval`.
+    pub(super) fn own(&mut self, share: Share, interval: u64, deadlines: Deadlines) {
+        let is_new_grant = self.ownership.own(share, interval, deadlines);
+        if is_new_grant {
+            self.outbox.push(OutputKind::Ownership);
         }
     }
 
-    /// Schedules the next registration, and the expiry of this one (rules 3 and 4).
-    ///
-    /// The server read `at` at some moment of the round trip. Counting from the reply's arrival
-    /// makes sure that the next registration is not early. Counting from the request's sending
-    /// makes sure that the expiry is not late.
-    pub(super) fn schedule(&mut self, received: u64, at: ServerTime) {
-        let gap = self.timing.gap_nanos();
-        // A worker's turn within an interval follows from its index and the group's size. While the
-        // size is unknown, register at the same offset into the next interval.
-        let until_turn = if self.replicas == 0 {
-            self.timing.interval_nanos()
-        } else {
-            self.timing.nanos_to_next(at) + self.timing.turn_nanos(self.index, self.replicas)
-        };
-        self.register_at = received.saturating_add(until_turn);
-        self.expire_at = self.sent.saturating_add(until_turn + gap);
-    }
-
-    /// Acquires or renews the lease on `share`. Set `expire_at` first, because it limits the lease.
-    ///
-    /// `until_stage_ends` is the time from the server's reply to the start of interval `N + 2`,
-    /// where `N` counted the worker last. From then on another worker may own the tasks. The field
-    /// `stage` is the interval in which the share was granted, and determines its fencing token.
-    pub(super) fn own(&mut self, share: Share, until_stage_ends: u64) {
-        // A worker that already has a lease got or renewed it with the previous registration. Any
-        // lease that ended before was last renewed at least two intervals ago. Its drain deadline
-        // has passed, so its tasks no longer run, and a report that a drain has ended can no longer
-        // be about them.
-        if self.owned.is_some() {
-            self.is_earlier_drain_open = false;
-        }
-        if !self.owned.is_some_and(|owned| owned.is_same(share)) {
-            self.owned = Some(share);
-            self.stage = self.interval;
-            self.grants = self.grants.wrapping_add(1);
-            self.previous_drain_until = self.drain_until;
-            self.outbox.push(OutputKind::Yield);
-            // A leaving worker still drains the tasks of the old share. The new lease does not
-            // cover them, so its renewals must not extend their deadline. `until` limits such
-            // extensions, and 0 allows none: the deadline that the caller already has stays.
-            if let HandOffPhase::Draining { until, .. } = &mut self.phase {
-                self.previous_drain_until = self.drain_until.min(*until);
-                *until = 0;
-            }
-        }
-        self.drain_until = self.sent.saturating_add(until_stage_ends.min(self.longest_drain()));
-        self.lease_end = self.expire_at.min(self.sent.saturating_add(self.longest_lease()));
-    }
-
-    /// Ends the lease, if there is one, and tells the caller why. `OutputKind::Yield` stands for
-    /// any change of ownership, and is polled as an `Output::Expire` if there is no lease.
+    /// Ends the lease, if there is one, and tells the caller why.
     pub(super) fn drop_lease(&mut self, reason: Reason) {
-        if self.owned.take().is_some() {
-            self.lease_end = NEVER;
-            self.outbox.reason = reason;
-            self.outbox.push(OutputKind::Yield);
+        if self.ownership.is_held() {
+            self.ownership.release();
+            self.outbox.expire(reason);
         }
     }
 
-    /// Ends the lease and forgets the index, so that the worker starts over as after a restart.
-    pub(super) fn drop_registration(&mut self) {
-        self.drop_lease(Reason::Expired);
-        self.stamp = None;
-        self.expire_at = NEVER;
+    pub(super) fn send(&mut self, now: Instant, request: Request) {
+        self.requests.send(now, request, self.timing);
+        self.outbox.push(OutputKind::Request);
     }
 
-    /// Returns the longest that a lease may last after its request was sent: `(1 + g) · T` of local
-    /// time, but no longer than its drain (rule 3).
-    fn longest_lease(&self) -> u64 {
-        let plain = self.timing.interval_nanos() + self.timing.gap_nanos();
-        plain.min(self.longest_drain())
-    }
-
-    /// Returns the longest that tasks may run after the lease's request was sent: `1.5 · T` minus
-    /// the tolerated drift. A new worker waits `1.5 · T` plus drift before it owns anything, so
-    /// these tasks end first even if the server's clock steps.
-    fn longest_drain(&self) -> u64 {
-        let span = 3 * self.timing.interval_nanos() / 2;
-        span - self.timing.drift_nanos(span)
-    }
-
-    /// Returns the local duration after which `span` has certainly passed on the server's clock.
-    fn with_drift_margin(&self, span: u64) -> u64 {
-        span + self.timing.drift_nanos(span)
-    }
-
-    /// Returns when the request in flight times out: after `T` for a registration (rule 6), and
-    /// after at most `T/4` for a request that is part of a hand-off between two workers.
-    pub(super) fn request_deadline(&self) -> u64 {
-        let length = self.timing.interval_nanos();
-        if self.is_hand_off {
-            // Only one request is in flight at a time. Give up a hanging announcement when the next
-            // registration is due, or the worker would miss its turn.
-            self.sent.saturating_add(length / 4).min(self.register_at)
+    /// Schedules a registration, or sends it if it is `due` already.
+    pub(super) fn register_at(&mut self, due: Instant, now: Instant) {
+        if due <= now {
+            self.send(now, Request::Registration);
         } else {
-            self.sent.saturating_add(length)
+            self.requests.schedule(due);
         }
     }
 
-    /// Returns the earliest deadline of any kind, or [`NEVER`] once the machine has stopped.
-    pub(super) fn timeout(&self) -> u64 {
-        if self.stopped {
-            return NEVER;
+    fn report_expiry(&mut self, now: Instant) {
+        if let Some(clock) = &self.clock {
+            let interval = self.membership.last().map_or(0, |last| last.interval);
+            self.outbox.report_expiry(interval, now.saturating_duration_since(clock.latest().sent));
         }
-        let next = if self.in_flight { self.request_deadline() } else { self.register_at };
-        next.min(self.expire_at).min(self.lease_end)
-    }
-
-    /// Queues the diagnostic that says when the next registration is due.
-    pub(super) fn report_schedule(&mut self, now: u64) {
-        self.outbox.reported_at = now;
-        self.outbox.push(OutputKind::RegistrationScheduled);
     }
 }
