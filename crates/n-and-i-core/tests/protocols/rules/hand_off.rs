@@ -195,6 +195,19 @@ fn a_successor_that_does_not_know_the_clock_waits_like_a_newcomer() {
 }
 
 #[test]
+fn a_takeover_does_not_cancel_the_wait_after_a_clock_step() {
+    let (mut worker, attempt) = standby_from(2_500);
+    let (_, attempt) = ask_in_vain(&mut worker, attempt, 2_510);
+    worker.step_server(-60);
+    let (_, attempt) = ask_in_vain(&mut worker, attempt, 2_580);
+    // The latest two replies agree with the worker's clock, but the step costs it until 4,580.
+    worker.answer_at(2_650, attempt, place());
+    assert_eq!(worker.machine.lease(), None);
+    worker.register_all([counted(1, 3), counted(1, 3), counted(1, 3)]);
+    assert_eq!(worker.take_changes_in_words(), ["1 of 3 since 105"]);
+}
+
+#[test]
 fn the_token_of_a_successor_is_greater() {
     let (mut worker, attempt) = standby_from(2_500);
     let (_, attempt) = ask_in_vain(&mut worker, attempt, 2_510);

@@ -127,12 +127,12 @@ impl Machine {
         let tolerance = self.timing.gap_micros() / 4;
         let kept_pace = previous.is_some_and(|before| sample.kept_pace_since(&before, tolerance));
         if saw_no_vacancy && kept_pace {
-            // Cancel the new worker's wait, which began with the first reply.
-            self.waiting_period.cancel();
+            // If we saw the clock step at an earlier poll, the wait for that step still stands.
+            self.waiting_period.cancel_wait_of_new_worker();
             // Our fencing token will be `place.interval`. The predecessor's is `place.stage`, the
             // interval in which its lease was granted. If that is the same interval, the tokens
             // would be equal, so wait for the next registration.
-            if place.stage < place.interval {
+            if place.stage < place.interval && self.waiting_period.is_over(now) {
                 self.own(place.share, place.interval, deadlines);
             }
         } else {
