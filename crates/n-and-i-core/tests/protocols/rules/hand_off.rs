@@ -73,6 +73,15 @@ fn a_worker_that_has_left_its_place_has_no_deadline() {
 }
 
 #[test]
+fn a_stopped_worker_ignores_a_late_report_of_its_drain() {
+    let mut worker = leaving_at(2_600, AWAITED);
+    let left = worker.drained_at(2_700).expect("a place");
+    worker.take();
+    assert_eq!(worker.drained_at(5_000), Some(left));
+    assert_eq!(worker.take(), []);
+}
+
+#[test]
 fn a_worker_that_nobody_awaits_goes_on_to_its_next_registration_if_that_is_near() {
     assert_eq!(leaving_at(2_900, NOT_AWAITED).take_changes_in_words(), ["Stopped"], "it is far");
     assert_eq!(leaving_at(3_100, AWAITED).take_changes_in_words(), ["Stopped"], "it is awaited");

@@ -56,7 +56,12 @@ impl Machine {
     /// - You have not called this for an earlier `Expire`, and its work may still run, because the
     ///   worker has not registered since that lease's drain deadline. So until the shutdown begins,
     ///   call this whenever the work of an `Expire` has ended.
+    ///
+    /// A stopped machine ignores the call.
     pub fn handle_drained(&mut self, now: Instant) {
+        if self.is_stopped() {
+            return;
+        }
         self.expire_due(now);
         let may_be_for_earlier_drain = self.ownership.close_drain();
         match self.hand_offs.phase {
