@@ -1,22 +1,23 @@
 //! Applies the rules of [`crate::rules::pairs`] to a reply, a failure and the passing of time.
 //!
-//! | rule | applied in | computed by |
+//! | rule | applied in | computed in |
 //! |---|---|---|
-//! | 1. a pair comes from one interval | [`Machine::apply_reply`] | `Membership::pair_implied_by` |
-//! | 2. two intervals agree | [`Machine::apply_reply`] | [`Share::owns`] |
-//! | 3. the end of a lease | [`Machine::apply_reply`] | [`Deadlines::of_reply`] |
-//! | 4. turns | [`Machine::apply_reply`] | [`Deadlines::of_reply`], `Timing::turn` |
+//! | 1. a pair comes from one interval | [`Machine::apply_reply`] | `membership.rs`: `pair_implied_by` |
+//! | 2. two intervals agree | [`Machine::apply_reply`] | `../share.rs`: [`Share::owns`] |
+//! | 3. the end of a lease | [`Machine::apply_reply`] | `deadlines.rs`: `of_reply` |
+//! | 4. turns | [`Machine::apply_reply`] | `deadlines.rs`: `of_reply`, and `../../timing.rs`: `turn` |
 //! | 5. the clock ends a lease | [`Machine::expire_due`] | |
-//! | 6. timeouts | [`Machine::apply_timeout`] | `Requests::{send, admit}`, `Machine::request_output` |
-//! | 7. retries | [`Machine::apply_failure`] | [`super::retries`] |
-//! | 8. stamps | [`Machine::apply_reply`] | `Membership::pair_implied_by` |
-//! | 9. clock steps | [`Machine::synchronize`] | [`ServerClock::observe`], [`super::waiting_period`] |
-//! | 10. one interval per group | [`Machine::apply_failure`], [`Machine::apply_reply`] | [`super::waiting_period`] |
-//! | the drain deadline | [`Machine::own`] | [`Deadlines::of_reply`] |
-//! | the fencing token | [`Machine::own`] | [`Lease::token`](crate::Lease::token) |
+//! | 6. timeouts | [`Machine::apply_timeout`] | `requests.rs`: `send` and `admit`, and `build_output.rs`: `request_output` |
+//! | 7. retries | [`Machine::apply_failure`] | `retries.rs` |
+//! | 8. stamps | [`Machine::apply_reply`] | `membership.rs`: `pair_implied_by` |
+//! | 9. clock steps | [`Machine::check_server_clock`] | `clock.rs`: `observe`, and `waiting_period.rs` |
+//! | 10. one interval per group | [`Machine::apply_failure`], [`Machine::apply_reply`] | `waiting_period.rs` |
+//! | the drain deadline | `jobs.rs`: [`Machine::deadline`] | `deadlines.rs`: `new` |
+//! | the fencing token | [`Machine::own`] | `../output.rs`: [`Lease::token`](crate::Lease::token) |
 //!
-//! The registry has a part in rules 6, 7, 8 and 10. For Redis, that part is `register.lua` in the
-//! crate `n-and-i`.
+//! The registry has a part in rules 6, 7, 8 and 10. For Redis, that part is
+//! `src/scripts/pairs/register.lua` in the crate `n-and-i`. Hand-offs add a precaution to rule 10,
+//! which is `poll_after_refusal` in `hand_off/standby.rs`.
 
 use super::Machine;
 use super::clock::{Sample, ServerClock};
@@ -35,12 +36,12 @@ impl Machine {
         self.retries.reset();
 
         // Rule 9: after a start or a clock step, wait out the leases that others may hold.
-        let sample = self.synchronize(now, reply.at);
+        let sample = self.check_server_clock(now, reply.at);
 
         // Rule 10: do the same if a group with other settings has refused this worker before.
         self.waiting_period.wait_out_refusal(now, self.timing);
 
-        // Rule 3: the lease ends a gap after the next turn.
+        // Rule 3: the lease and the index last until a gap after the next turn.
         let deadlines = Deadlines::of_reply(self.timing, sample, reply);
 
         // Rule 4: register again at that turn.
@@ -48,7 +49,7 @@ impl Machine {
 
         // Rules 1 and 8: pair the previous index with the count on which its counter closed.
         let previous = self.membership.valid_pair();
-        let pair = self.membership.register(reply, deadlines.expiry);
+        let pair = self.membership.register(reply, deadlines.index_expires);
 
         // Rule 2: own only the tasks on which two consecutive pairs agree.
         match (pair, previous) {
@@ -83,7 +84,7 @@ impl Machine {
             // server's clock, and be refused too.
             Failure::TooLate { at } => {
                 if at <= ServerTime::MAX {
-                    self.synchronize(now, at);
+                    self.check_server_clock(now, at);
                 }
                 self.back_off(now);
             }
@@ -107,8 +108,8 @@ impl Machine {
         self.send(now, Request::Registration);
     }
 
-    /// Rule 5: expires the lease and the last registration by the local clock alone. Every input
-    /// begins with this.
+    /// Rule 5: ends the lease, and then the index with its pair, by the local clock alone. Both
+    /// usually end at the same time. Every input begins with this.
     pub(super) fn expire_due(&mut self, now: Instant) {
         if let Some(ends) = self.ownership.ends()
             && now >= ends
@@ -133,7 +134,7 @@ impl Machine {
 
     /// Rule 9: checks the server's time `at` in a reply that has arrived `now`. After a step of the
     /// server's clock, the worker starts over as after a restart.
-    pub(super) fn synchronize(&mut self, now: Instant, at: ServerTime) -> Sample {
+    pub(super) fn check_server_clock(&mut self, now: Instant, at: ServerTime) -> Sample {
         let sample = Sample { sent: self.requests.sent(), received: now, at };
         let Some(clock) = &mut self.clock else {
             // A first reply has no earlier sample to be compared with. If the server's clock has
@@ -159,8 +160,8 @@ impl Machine {
     }
 
     /// Rule 7: returns when to retry a registration that may have been counted. That is at the
-    /// worker's turn in the next interval, so that no interval counts it twice, or one interval from
-    /// now if the server's time or the group's size is unknown.
+    /// worker's turn in the next interval, so that no interval counts it twice, or one interval
+    /// from now if the server's time or the group's size is unknown.
     fn turn_in_next_interval(&self, now: Instant) -> Instant {
         match (self.clock, self.membership.turn(self.timing)) {
             (Some(clock), Some(turn)) => clock.next_interval(now, self.timing).saturating_add(turn),

@@ -130,6 +130,30 @@ impl Machine {
         Some(Left { place, announced, between: between.map(ServerTime::from_micros) })
     }
 
+    /// Returns the deadline of a job once the shutdown has revoked its tasks. `grant` covers the
+    /// job, and `known` was its deadline so far.
+    pub(in crate::pairs::machine) fn job_deadline_in_shutdown(
+        &self,
+        grant: u32,
+        known: Instant,
+    ) -> Instant {
+        // After the drain, a successor may start the tasks at once.
+        let Phase::Draining { grant: revoked, limit, .. } = self.hand_offs.phase else {
+            return Instant::ORIGIN;
+        };
+        let drain_until = if grant == self.ownership.grant() {
+            self.ownership.drain_until()
+        } else {
+            self.ownership.previous_drain_until(grant).unwrap_or(known)
+        };
+        if grant == revoked {
+            // The worker still renews its lease, but only to reserve the tasks for a limited time.
+            limit.map_or(known, |limit| known.max(drain_until.min(limit)))
+        } else {
+            known.max(drain_until)
+        }
+    }
+
     /// Advances a graceful shutdown after a registration has completed or failed.
     pub(in crate::pairs::machine) fn continue_leaving(&mut self, now: Instant) {
         match self.hand_offs.phase {

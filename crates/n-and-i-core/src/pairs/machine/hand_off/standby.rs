@@ -7,7 +7,7 @@ use core::time::Duration;
 use super::{HandOffs, Phase};
 use crate::pairs::hand_off::Place;
 use crate::pairs::machine::Machine;
-use crate::pairs::machine::clock::Sample;
+use crate::pairs::machine::clock::{Sample, step_tolerance};
 use crate::pairs::machine::deadlines::Deadlines;
 use crate::pairs::machine::membership::Membership;
 use crate::pairs::machine::requests::Request;
@@ -124,7 +124,7 @@ impl Machine {
         // vacancy. Our own two samples cover the rest.
         let saw_no_vacancy =
             matches!(self.hand_offs.phase, Phase::StandingBy { saw_no_vacancy: true, .. });
-        let tolerance = self.timing.gap_micros() / 4;
+        let tolerance = step_tolerance(self.timing);
         let kept_pace = previous.is_some_and(|before| sample.kept_pace_since(&before, tolerance));
         if saw_no_vacancy && kept_pace {
             // If we saw the clock step at an earlier poll, the wait for that step still stands.
@@ -139,7 +139,7 @@ impl Machine {
             self.waiting_period.wait_out_current_leases(now, self.timing);
         }
         self.hand_offs.phase = Phase::Member;
-        self.membership = Membership::inherited(place, deadlines.expiry);
+        self.membership = Membership::inherited(place, deadlines.index_expires);
         self.register_at(deadlines.turn, now);
         self.expire_due(now);
         true

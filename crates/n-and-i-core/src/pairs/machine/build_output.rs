@@ -20,7 +20,7 @@ impl Machine {
         let report = match kind {
             OutputKind::Ownership => {
                 let output = self.outbox.ownership_output(self.lease())?;
-                // A shutdown must not take the `handle_drained` for an earlier `Expire` for its own.
+                // A shutdown must know whether `handle_drained` may be about an earlier `Expire`.
                 if matches!(output, Output::Expire(_)) && !self.hand_offs.has_revoked() {
                     self.ownership.open_drain();
                 }
