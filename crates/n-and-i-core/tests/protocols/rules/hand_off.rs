@@ -203,6 +203,30 @@ fn a_successor_that_does_not_know_the_clock_waits_like_a_newcomer() {
     }
 }
 
+/// The clock may have leapt ahead by as much as the round trip took.
+#[test]
+fn a_successor_whose_place_arrives_slowly_waits_like_a_newcomer() {
+    let (mut worker, attempt) = standby_from(2_500);
+    let (_, attempt) = ask_in_vain(&mut worker, attempt, 2_510);
+    worker.answer_at(2_700, attempt, place());
+    assert_eq!(worker.machine.lease(), None);
+    worker.register_all([counted(1, 3), counted(1, 3)]);
+    assert_eq!(worker.take_changes_in_words(), ["1 of 3 since 104"]);
+}
+
+#[test]
+fn a_place_lasts_through_the_interval_after_its_last_registration() {
+    let take_place = |start| {
+        let (mut worker, attempt) = standby_from(start);
+        let (_, attempt) = ask_in_vain(&mut worker, attempt, start + 10);
+        worker.answer_at(start + 80, attempt, place());
+        worker.machine.lease()
+    };
+    let drain_until = take_place(3_000).expect("it owns in interval 103").drain_until;
+    assert!((at(3_990)..=at(4_000)).contains(&drain_until), "{drain_until:?}");
+    assert_eq!(take_place(4_000), None);
+}
+
 #[test]
 fn a_takeover_does_not_cancel_the_wait_after_a_clock_step() {
     let (mut worker, attempt) = standby_from(2_500);
@@ -282,6 +306,16 @@ fn a_hung_registration_does_not_delay_the_end() {
     // The registration of 4,500 is never answered, and the lease ends at 4,700.
     worker.sleep_until(4_950);
     worker.input_at(4_950, Machine::handle_drained);
+    assert!(worker.machine.is_stopped() && worker.machine.left().is_none());
+}
+
+#[test]
+fn a_hung_announcement_delays_the_end_by_a_quarter_of_an_interval() {
+    let mut worker = Worker::settled();
+    worker.input_at(2_600, Machine::handle_leave);
+    worker.sleep_until(2_849);
+    assert!(!worker.machine.is_stopped());
+    worker.sleep_until(2_850);
     assert!(worker.machine.is_stopped() && worker.machine.left().is_none());
 }
 

@@ -1,6 +1,6 @@
 //! Rule 7: a failed registration is retried with backoff, unless the retry could be counted twice.
 
-use n_and_i_core::{Failure, InvalidReply, Machine, Output, Rejected, Reply, ServerTime};
+use n_and_i_core::{Failure, Instant, InvalidReply, Machine, Output, Rejected, Reply, ServerTime};
 
 use super::support::{Counted, INTERVAL, Worker, at, counted, millis, server, timing};
 
@@ -141,6 +141,17 @@ fn after_an_unknown_outcome_the_next_is_at_the_slot_in_the_next_interval() {
         worker.take();
         assert_eq!(worker.await_request().sent, at(next), "{name}");
     }
+}
+
+/// The server rounds its time down to a microsecond, so its next interval may have begun already.
+#[test]
+fn an_unknown_outcome_in_the_last_microsecond_of_an_interval_skips_the_next() {
+    let mut worker = Worker::start_at(400);
+    worker.register(counted(1, 3));
+    let attempt = worker.await_request().attempt;
+    let now = Instant::from_nanos(at(2_000).as_nanos() - 1_000);
+    worker.machine.handle_failure(now, attempt, Failure::Unknown).expect("in flight");
+    assert_eq!(worker.await_request().sent, at(3_500));
 }
 
 #[test]

@@ -121,14 +121,19 @@ fn a_refusal_shows_a_step_as_well_as_a_reply_does() {
 
 /// Keeps registering as 1 of 3, and returns the time at which the worker gets its next lease.
 fn owned_again(worker: &mut Worker) -> u64 {
+    first_lease(worker, counted(1, 3))
+}
+
+/// Keeps registering with this `reply`, and returns the time at which the worker gets a lease.
+fn first_lease(worker: &mut Worker, reply: Counted) -> u64 {
     for _ in 0..10 {
         assert_eq!(worker.machine.lease(), None);
-        worker.register(counted(1, 3));
+        worker.register(reply);
         if worker.machine.lease().is_some() {
             return in_millis(worker.now);
         }
     }
-    panic!("never granted again");
+    panic!("never granted");
 }
 
 /// A new worker cannot detect a clock step just before its first reply. With a small gap, it could
@@ -141,10 +146,7 @@ fn a_new_worker_owns_nothing_for_one_and_a_half_intervals() {
     // registers at 1,300, 2,300 and 3,300.
     for (phase, owned_from) in [(400, 2_300), (725, 2_300), (726, 3_300), (999, 3_300)] {
         let mut worker = Worker::start_at(phase);
-        while worker.machine.lease().is_none() {
-            worker.register(counted(0, 3));
-        }
-        assert_eq!(in_millis(worker.now), owned_from, "{phase}");
+        assert_eq!(first_lease(&mut worker, counted(0, 3)), owned_from, "{phase}");
     }
 }
 
@@ -159,10 +161,8 @@ fn a_slow_first_request_does_not_shorten_the_wait_of_a_new_worker() {
     let mut worker = Worker::start_at(720);
     worker.register(counted(0, 3).outward(190));
     let counted_at = in_millis(worker.now);
-    while worker.machine.lease().is_none() {
-        worker.register(counted(0, 3));
-    }
-    assert!(in_millis(worker.now) >= counted_at + longest_drain, "{:?}", worker.now);
+    let owned_from = first_lease(&mut worker, counted(0, 3));
+    assert!(owned_from >= counted_at + longest_drain, "{owned_from}");
 }
 
 /// Three registrations can take little more than an interval, so starting over is not enough.
