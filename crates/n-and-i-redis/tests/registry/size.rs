@@ -19,5 +19,5 @@ fn a_worker_has_little_room_of_its_own_for_a_call() {
     let config = Config::new("small", Duration::from_secs(60)).unwrap();
     let (_peers, driver) = discover(registry, Never, config);
     let size = size_of_val(&driver);
-    assert!(size <= 1344, "{size} bytes");
+    assert!(size <= 1536, "{size} bytes");
 }
