@@ -37,7 +37,7 @@ impl Log {
         Self { targets: "", ..Self::default() }
     }
 
-    /// Returns a log that panics at an event with this message, like a writer whose pipe is closed.
+    /// Returns a log that panics at an event with this message.
     pub fn panicking_at(message: &'static str) -> Self {
         Self { panics_at: Some(message), ..Self::default() }
     }
