@@ -286,7 +286,7 @@ impl<S> Shards<S> {
             return Ok(shard);
         }
         // This is the slow path anyway, so also free any unsaved states that were given up as lost.
-        self.served.sweep();
+        self.served.sweep(hub);
         let deadline = hub.time.now().saturating_add(MAX_LOAD_WAIT);
         loop {
             let lease = hub.lease_on(partition).ok_or(ShardError::NotOwner { partition })?;

@@ -37,6 +37,8 @@ struct States<S> {
     /// Wakes the requests that wait for a state, when its tenure opens. With one event for all
     /// partitions, each load would wake every request, which takes quadratic time.
     awaited: BTreeMap<i32, Event>,
+    /// The [`Hub::claim_revision`] at the latest sweep of `kept`.
+    swept_revision: usize,
 }
 
 /// A tenure that has not ended.
@@ -65,8 +67,12 @@ struct Kept<S> {
 
 impl<S> Served<S> {
     pub(super) fn new() -> Self {
-        let states =
-            States { open: BTreeMap::new(), kept: BTreeMap::new(), awaited: BTreeMap::new() };
+        let states = States {
+            open: BTreeMap::new(),
+            kept: BTreeMap::new(),
+            awaited: BTreeMap::new(),
+            swept_revision: 0,
+        };
         Self { states: Mutex::new(states), turnover: Mutex::new(()) }
     }
 
@@ -133,14 +139,21 @@ impl<S> Served<S> {
         if let Some(loaded) = awaited {
             loaded.notify(usize::MAX);
         }
-        self.sweep();
+        self.sweep(hub);
         Ok(tenure_guard)
     }
 
     /// Frees the kept states that the worker has reported as lost. A settled claim in `kept` always
     /// means that, because `open` removes a state from there before it takes it for saving.
-    pub(super) fn sweep(&self) {
+    pub(super) fn sweep(&self, hub: &Hub) {
         let mut states = lock(&self.states);
+        // After an outage, every partition may have a kept state, and every new tenure and waiting
+        // request calls this. So search only if a claim may have been rejected since the last time.
+        let revision = hub.claim_revision();
+        if states.swept_revision == revision {
+            return;
+        }
+        states.swept_revision = revision;
         let settled = states.kept.iter().filter(|(_, kept)| kept.claim.is_settled());
         let partitions: Vec<i32> = settled.map(|(partition, _)| *partition).collect();
         let lost: Vec<_> =
@@ -163,15 +176,18 @@ impl<S> Served<S> {
         // Keep the state only if the lease has expired, because then the partition may come back
         // without having had another owner. Otherwise, as after a revocation, report it as lost.
         if tenure.partition.life().has_lapsed() {
-            hub.add_claim(Arc::clone(&claim));
+            hub.add_claim(&claim);
         } else {
             hub.reject_claim(&claim);
         }
         // The claim was rejected above, or `add_claim` found that the proof can no longer come.
+        // Check and insert under one lock. Otherwise a rejection and its sweep could both come in
+        // between, and later sweeps would see no reason to search for this state.
+        let mut states = lock(&self.states);
         if claim.is_settled() {
             return Some(state);
         }
-        lock(&self.states).kept.insert(partition, Kept { state, claim });
+        states.kept.insert(partition, Kept { state, claim });
         None
     }
 }

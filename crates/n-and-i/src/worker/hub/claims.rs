@@ -8,13 +8,14 @@
 //! `Continuity` collects from the registry's answers.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::{Answer, PartitionSet};
 
 use super::{Hub, HubState, UntypedLease};
 use crate::log_target::TARGET;
-use crate::ownership::Claim;
+use crate::ownership::{Claim, Continuity};
 use crate::telemetry::metrics;
 
 impl Hub {
@@ -34,12 +35,28 @@ impl Hub {
     }
 
     /// Files a claim, which is then reviewed until it is settled.
-    pub(crate) fn add_claim(&self, claim: Arc<Claim>) {
-        self.lock().claims.push(claim);
+    pub(crate) fn add_claim(&self, claim: &Arc<Claim>) {
+        self.lock().claims.push(Arc::clone(claim));
         // Review at once, because the driver may not do so soon. After a process freeze, it may
         // have handled the deciding answer before this claim was filed. And once the worker has
-        // stopped, there is no driver.
-        self.review_claims(self.time.now());
+        // stopped, there is no driver. Review only this claim: an outage files one for every
+        // partition, so reviewing all of them each time would take quadratic time.
+        let now = self.time.now();
+        let is_stopping = self.mailbox.is_stopping();
+        let state = self.lock();
+        let is_over = is_stopping
+            || state.stopped_at.is_some()
+            || !self.is_tenable(claim, now, &state.continuity, state.lease.as_ref());
+        drop(state);
+        if is_over {
+            self.reject_claim(claim);
+        }
+    }
+
+    /// Returns a number that changes after [`review_claims`](Self::review_claims) has rejected
+    /// claims. Until it does, `Shards` need not search its kept states for lost ones.
+    pub(crate) fn claim_revision(&self) -> usize {
+        self.claim_revision.load(Ordering::SeqCst)
     }
 
     /// Returns the partitions that a rebalance must not move, because their unsaved state waits for
@@ -68,18 +85,32 @@ impl Hub {
         let is_stopping = self.mailbox.is_stopping();
         let mut state = self.lock();
         let HubState { lease, continuity, claims, stopped_at, .. } = &mut *state;
-        let leased = leased_at(lease.as_ref(), now);
         let is_over = |claim: &mut Arc<Claim>| {
             is_stopping
                 || stopped_at.is_some()
                 || claim.is_settled()
-                || !claim.is_tenable(now, self.group.interval(), continuity, leased)
+                || !self.is_tenable(claim, now, continuity, lease.as_ref())
         };
         let over: Vec<_> = claims.extract_if(.., is_over).collect();
         drop(state);
-        for claim in over {
-            self.reject_claim(&claim);
+        for claim in &over {
+            self.reject_claim(claim);
         }
+        // Bump the revision last, so that whoever sees the new one also sees the claims settled.
+        if !over.is_empty() {
+            self.claim_revision.fetch_add(1, Ordering::SeqCst);
+        }
+    }
+
+    /// Returns whether a late save is still possible under the worker's current `lease`.
+    fn is_tenable(
+        &self,
+        claim: &Claim,
+        now: Instant,
+        continuity: &Continuity,
+        lease: Option<&UntypedLease>,
+    ) -> bool {
+        claim.is_tenable(now, self.group.interval(), continuity, leased_at(lease, now))
     }
 
     /// Reports the state as lost, unless its claim is settled.
