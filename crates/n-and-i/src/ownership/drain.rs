@@ -48,7 +48,7 @@ impl DrainWindow {
 
     /// Returns whether the deadline is still ahead. Check it immediately before a side effect.
     pub fn is_open(&self) -> bool {
-        self.time.now() < self.deadline()
+        self.finish_by.is_ahead(&self.time)
     }
 
     /// Completes when the window closes.
@@ -87,6 +87,11 @@ impl fmt::Debug for DrainWindow {
 /// and a task each compute theirs in their own way.
 pub(crate) trait MovingDeadline: Send + Sync {
     fn get(&self) -> Instant;
+
+    /// Returns whether the deadline is still ahead on this clock.
+    fn is_ahead(&self, time: &Time) -> bool {
+        time.now() < self.get()
+    }
 
     /// Returns listeners, of which one completes when the deadline moves earlier.
     fn listen(&self) -> Vec<EventListener>;

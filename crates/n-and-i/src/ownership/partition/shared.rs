@@ -204,6 +204,12 @@ impl MovingDeadline for TenureDeadline {
         self.shared.update(|life, _| life.drain_until(self.tenure))
     }
 
+    fn is_ahead(&self, _: &Time) -> bool {
+        // `update` reads the same clock anyway. It does so under the lock, so the reading is not
+        // outdated by a wait for that lock.
+        self.shared.update(|life, now| now < life.drain_until(self.tenure))
+    }
+
     fn listen(&self) -> Vec<EventListener> {
         let mut listeners = vec![self.shared.changed.listen()];
         let lease = self.shared.update(|life, _| life.grant().clone());
