@@ -158,6 +158,10 @@ impl<S: Storage> KeyedState<S> {
     ///
     /// Above the limit, the least recently used keys are unloaded. Keys with a running call or a
     /// watcher stay, so they can exceed it. With 0, a key is in memory only while it is in use.
+    ///
+    /// After reads of many different keys, finding the least recently used one takes several calls.
+    /// The limit can then be exceeded until the next [search for idle
+    /// keys](Self::with_idle_timeout).
     #[must_use]
     pub fn with_capacity(self, capacity: usize) -> Self {
         self.table.settings(|settings| settings.capacity = capacity);

@@ -330,14 +330,15 @@ impl<S: Storage> Jobs<'_, S> {
         &self.state.handle().hub.time
     }
 
-    /// Periodically unloads the keys whose idle timeout has passed. Never returns.
+    /// Periodically unloads the keys whose idle timeout has passed, or that exceed the capacity.
+    /// Never returns.
     async fn sweep(&self) {
         let table = &self.state.table;
         loop {
             let pause = table.settings(|settings| settings.idle_timeout / 4);
             let pause = pause.clamp(MIN_SWEEP_PAUSE, MAX_SWEEP_PAUSE);
             self.time().sleep_for(pause).await;
-            while table.unload_expired(&self.tenure, SWEEP_BATCH) {
+            while table.unload_due(&self.tenure, SWEEP_BATCH) {
                 yield_now().await;
             }
         }

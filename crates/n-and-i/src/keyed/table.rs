@@ -6,10 +6,14 @@
 //!
 //! A *user* of a key is a call or a watcher. A key is *idle* while it has no job and no user, and
 //! only then may it be unloaded.
+//!
+//! A read of a key in memory only notes the time, because moving the key in the unloading order
+//! would be a third of its cost. The key moves when it reaches the front of that order. So the
+//! least recently used key is still the first to be unloaded.
 
 use std::collections::{BTreeMap, HashMap};
 use std::mem;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -23,6 +27,10 @@ use super::storage::Storage;
 use crate::ownership::{DrainWindow, Partition};
 use crate::runtime::Time;
 use crate::telemetry::storage::Operation;
+
+/// How many keys one change may move in the unloading order, while it holds the lock. All keys in
+/// memory may have been read, and so be due to move.
+const MAX_MOVES: usize = 256;
 
 /// The channel on which a waiting call gets its answer.
 pub(super) type Caller = oneshot::Sender<Result<(), StateError>>;
@@ -74,7 +82,7 @@ pub(super) struct KeyTable<S: Storage> {
 struct TableContents<S: Storage> {
     settings: KeyedSettings,
     partitions: BTreeMap<i32, PartitionKeys<S>>,
-    /// The idle keys with their partitions, by [`KeySlot::used_at`]. The first is unloaded next.
+    /// The idle keys with their partitions, by [`KeySlot::position`]. This is the unloading order.
     idle: BTreeMap<u64, (i32, S::Key)>,
     /// The latest [`KeySlot::used_at`] that was issued.
     last_used_at: u64,
@@ -102,8 +110,21 @@ pub(super) struct KeySlot<S: Storage> {
     /// Notified when a value is loaded or stored. Only watched keys have one.
     pub(super) changed: Option<Arc<Event>>,
     /// When the key was last used, in nanoseconds of the worker's clock. It is unique among all
-    /// keys, because it is the key's position in the unloading order.
+    /// keys, because it becomes the key's `position`.
     used_at: u64,
+    /// The key's place in the unloading order. It lags behind `used_at` after a
+    /// [quick read](KeyTable::read_stored).
+    position: u64,
+}
+
+/// What became of the first key in the unloading order.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Unloading {
+    Unloaded,
+    /// The key has been read since it took its position, and has moved back accordingly.
+    Moved,
+    /// No idle key is old enough.
+    NothingDue,
 }
 
 /// The work that waits until the lock is released: answers to send, the partition's task to wake,
@@ -221,23 +242,25 @@ impl<S: Storage> KeyTable<S> {
     /// is over at once and so has nothing for a hand-off to wait for.
     pub(super) fn read_stored(&self, partition: i32, key: &S::Key) -> Option<Value<S>> {
         let now = self.time.now();
-        let (value, tenure, settings) = self.locked(|contents, deferred| {
-            let served = contents.partitions.get(&partition)?;
-            if !served.admits_calls {
-                return None;
-            }
-            let tenure = Arc::clone(&served.tenure);
-            let value = contents
-                .change(now, &tenure, key, deferred, |slot, _, _| slot.entry.stored().cloned())??;
-            Some((value, tenure, contents.settings))
-        })?;
+        let mut contents = self.lock();
+        let counts_as_load = contents.settings.counts_calls_as_load;
+        let used_at = contents.next_used_at(now);
+        let served = contents.partitions.get_mut(&partition)?;
+        if !served.admits_calls {
+            return None;
+        }
+        let slot = served.slots.get_mut(key)?;
+        slot.used_at = used_at;
+        let value = Arc::clone(slot.entry.stored()?);
+        let tenure = Arc::clone(&served.tenure);
+        drop(contents);
         // Check the window after taking the value. It closes before any other worker can get the
         // partition, so if it is still open, the value was current when it was taken. A process
         // that froze after an earlier check could take a value that is long outdated.
         if !tenure.window.is_open() {
             return None;
         }
-        if settings.counts_calls_as_load {
+        if counts_as_load {
             tenure.partition.record_load(1);
         }
         Some(value)
@@ -257,7 +280,8 @@ impl<S: Storage> KeyTable<S> {
                 return None;
             }
             if !served.slots.contains_key(key) {
-                let slot = KeySlot { entry: KeyEntry::new(), weight: 0, changed: None, used_at: 0 };
+                let entry = KeyEntry::new();
+                let slot = KeySlot { entry, weight: 0, changed: None, used_at: 0, position: 0 };
                 served.slots.insert(key.clone(), slot);
             }
             let tenure = Arc::clone(&served.tenure);
@@ -283,10 +307,7 @@ impl<S: Storage> KeyTable<S> {
             let output = contents.change(now, tenure, key, deferred, |slot, admits, deferred| {
                 input.take().map(|input| input(slot, admits, deferred))
             });
-            // Unload idle keys until the table fits its capacity, or only busy keys are left.
-            while contents.weight > contents.settings.capacity as u128
-                && contents.unload_oldest(u64::MAX, deferred)
-            {}
+            contents.make_room(deferred);
             output.flatten()
         })
     }
@@ -316,15 +337,19 @@ impl<S: Storage> KeyTable<S> {
         })
     }
 
-    /// Unloads up to `limit` keys of any partition whose idle timeout has passed. Returns whether
-    /// more may be due. If not, it also shrinks the map of the keys of `tenure`, if that is mostly
-    /// empty.
-    pub(super) fn unload_expired(&self, tenure: &Arc<KeyedTenure>, limit: usize) -> bool {
+    /// Unloads keys of any partition whose idle timeout has passed, or that exceed the capacity.
+    /// Visits up to `limit` keys, and returns whether more may be due. If not, it also shrinks the
+    /// map of the keys of `tenure`, if that is mostly empty.
+    pub(super) fn unload_due(&self, tenure: &Arc<KeyedTenure>, limit: usize) -> bool {
         let now = self.time.now().as_nanos();
         self.locked(|contents, deferred| {
             let timeout = contents.settings.idle_timeout.as_nanos();
-            let used_until = now.saturating_sub(u64::try_from(timeout).unwrap_or(u64::MAX));
-            if (0..limit).all(|_| contents.unload_oldest(used_until, deferred)) {
+            let expired_until = now.saturating_sub(u64::try_from(timeout).unwrap_or(u64::MAX));
+            let may_have_more = (0..limit).all(|_| {
+                let used_until = if contents.is_over_capacity() { u64::MAX } else { expired_until };
+                contents.unload_oldest(used_until, deferred) != Unloading::NothingDue
+            });
+            if may_have_more {
                 return true;
             }
             if let Some(served) = PartitionKeys::of(&mut contents.partitions, tenure)
@@ -336,10 +361,14 @@ impl<S: Storage> KeyTable<S> {
         })
     }
 
+    fn lock(&self) -> MutexGuard<'_, TableContents<S>> {
+        self.contents.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Runs `access` under the lock, and then the work that it has deferred.
     fn locked<T>(&self, access: impl FnOnce(&mut TableContents<S>, &mut Deferred<S>) -> T) -> T {
         let mut deferred = Deferred { effects: Effects::new(), task: None, unloaded: Vec::new() };
-        let mut contents = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut contents = self.lock();
         let output = access(&mut contents, &mut deferred);
         drop(contents);
         if let Some(task) = deferred.task {
@@ -365,15 +394,14 @@ impl<S: Storage> TableContents<S> {
         deferred: &mut Deferred<S>,
         input: impl FnOnce(&mut KeySlot<S>, bool, &mut Deferred<S>) -> T,
     ) -> Option<T> {
+        let used_at = self.next_used_at(now);
         let served = PartitionKeys::of(&mut self.partitions, tenure)?;
         let slot = served.slots.get_mut(key)?;
         if slot.entry.is_idle() {
-            self.idle.remove(&slot.used_at);
+            self.idle.remove(&slot.position);
         }
-        // The idle keys are indexed by this time, so it must be unique even if the clock stands
-        // still.
-        self.last_used_at = now.as_nanos().max(self.last_used_at.saturating_add(1));
-        slot.used_at = self.last_used_at;
+        slot.used_at = used_at;
+        slot.position = used_at;
 
         let weight_before = slot.weight;
         let output = input(slot, served.admits_calls, deferred);
@@ -392,7 +420,7 @@ impl<S: Storage> TableContents<S> {
         } else if slot.entry.is_idle() {
             slot.changed = None;
             if is_worth_keeping {
-                self.idle.insert(slot.used_at, (tenure.partition.number(), key.clone()));
+                self.idle.insert(slot.position, (tenure.partition.number(), key.clone()));
             } else {
                 deferred.unloaded.extend(served.slots.remove_entry(key));
             }
@@ -400,21 +428,52 @@ impl<S: Storage> TableContents<S> {
         Some(output)
     }
 
-    /// Unloads the key that has been idle longest, unless it was used after `used_until`. Returns
-    /// whether there was such a key.
-    fn unload_oldest(&mut self, used_until: u64, deferred: &mut Deferred<S>) -> bool {
-        let Some(oldest) = self.idle.first_entry() else { return false };
+    /// Returns the time to note for a use of a key. The idle keys are indexed by it, so it is
+    /// unique even if the clock stands still.
+    fn next_used_at(&mut self, now: Instant) -> u64 {
+        self.last_used_at = now.as_nanos().max(self.last_used_at.saturating_add(1));
+        self.last_used_at
+    }
+
+    fn is_over_capacity(&self) -> bool {
+        self.weight > self.settings.capacity as u128
+    }
+
+    /// Unloads idle keys until the table fits its capacity, or only busy keys are left. It stops
+    /// after [`MAX_MOVES`] moves, and leaves the rest to later changes and to
+    /// [`KeyTable::unload_due`].
+    fn make_room(&mut self, deferred: &mut Deferred<S>) {
+        let mut moves = 0;
+        while self.is_over_capacity() && moves < MAX_MOVES {
+            match self.unload_oldest(u64::MAX, deferred) {
+                Unloading::Unloaded => {}
+                Unloading::Moved => moves += 1,
+                Unloading::NothingDue => return,
+            }
+        }
+    }
+
+    /// Unloads or moves the first key in the unloading order, unless its position is after
+    /// `used_until`.
+    fn unload_oldest(&mut self, used_until: u64, deferred: &mut Deferred<S>) -> Unloading {
+        let Some(oldest) = self.idle.first_entry() else { return Unloading::NothingDue };
         if *oldest.key() > used_until {
-            return false;
+            return Unloading::NothingDue;
         }
         let (partition, key) = oldest.remove();
-        if let Some(served) = self.partitions.get_mut(&partition)
-            && let Some((key, slot)) = served.slots.remove_entry(&key)
+        let Some(served) = self.partitions.get_mut(&partition) else { return Unloading::Unloaded };
+        if let Some(slot) = served.slots.get_mut(&key)
+            && slot.position < slot.used_at
         {
+            slot.position = slot.used_at;
+            self.idle.insert(slot.position, (partition, key));
+            return Unloading::Moved;
+        }
+        if let Some((key, slot)) = served.slots.remove_entry(&key) {
             self.weight -= slot.weight as u128;
             deferred.unloaded.push((key, slot));
         }
-        true
+        Unloading::Unloaded
     }
 
     /// Removes a partition's keys, and fails the calls that wait for them. The caller must drop the
@@ -428,7 +487,7 @@ impl<S: Storage> TableContents<S> {
         let mut busy = Vec::new();
         for slot in served.slots.values_mut() {
             self.weight -= slot.weight as u128;
-            if self.idle.remove(&slot.used_at).is_none() {
+            if self.idle.remove(&slot.position).is_none() {
                 busy.push(slot);
             }
         }

@@ -43,6 +43,28 @@ async fn the_least_recently_used_keys_of_any_partition_make_room() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn one_call_reorders_only_some_of_the_keys_that_were_read() {
+    const KEYS: i32 = 4_000;
+    let capacity = KEYS as usize;
+    let (state, database) = alone().await;
+    let state = state.with_capacity(capacity);
+    join_all((0..KEYS).map(|key| add(&state, key, 1))).await;
+    for key in (0..KEYS).rev() {
+        get(&state, key).await.unwrap();
+    }
+
+    // Every key would have to move before the least recently used one is known.
+    add(&state, KEYS, 1).await.unwrap();
+    assert_eq!(state.keys_in_memory(), capacity + 1);
+
+    // The periodic search finishes the work without a further call.
+    pass(60.0).await;
+    assert_eq!(state.keys_in_memory(), capacity);
+    get(&state, KEYS - 1).await.unwrap();
+    assert_eq!(database.loads(KEYS - 1), 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn keys_in_use_may_exceed_the_capacity() {
     let (state, database) = alone().await;
     let state = state.with_capacity(0);
