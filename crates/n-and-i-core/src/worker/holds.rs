@@ -236,9 +236,12 @@ impl Holds {
         let granted = active.union(&revoked).difference(&self.active);
         self.active.clone_from(active);
         self.draining.clone_from(draining);
+        // A partition that is released after its last hold moves no deadline. A rebalance may
+        // release thousands one by one, and counting each would wake every waiting job each time.
+        let voids_holds = lost.iter().any(|partition| self.is_held(partition));
         self.end_tenures(&lost);
         self.begin_tenures(&granted, machine.token());
-        if !revoked.is_empty() || !lost.is_empty() {
+        if !revoked.is_empty() || voids_holds {
             self.shortenings += 1;
         }
         if !revoked.is_empty() {
@@ -246,6 +249,11 @@ impl Holds {
         }
         // These holds go to the caller, so that it can stop work that has no hold of its own.
         revoked.iter().map(|partition| self.begin(partition, machine.token())).collect()
+    }
+
+    /// Returns whether a hold runs on the partition, which must have been granted before.
+    fn is_held(&self, partition: u16) -> bool {
+        self.by_partition[usize::from(partition)].holds > 0
     }
 
     /// Moves the end of the lease, and counts a shortening if it moves earlier.
@@ -306,7 +314,7 @@ impl Holds {
         if first_deadline.is_none_or(|deadline| deadline > self.leased_until) {
             return PartitionSet::new();
         }
-        let is_held = |partition: &u16| self.by_partition[usize::from(*partition)].holds > 0;
+        let is_held = |partition: &u16| self.is_held(*partition);
         overdue.intersection(&self.draining).iter().filter(is_held).collect()
     }
 

@@ -24,6 +24,25 @@ fn every_earlier_deadline_of_a_hold_counts_as_a_shortening() {
 }
 
 #[test]
+fn a_release_counts_as_a_shortening_only_if_it_voids_a_hold() {
+    let mut scene = Scene::with(1);
+    let mut holds = scene.hold_all(0);
+    let overdue = holds.pop().unwrap();
+    scene.drain(0);
+    let shortenings = scene.workers[0].shortenings();
+    for hold in holds {
+        scene.workers[0].end_hold(scene.now, hold);
+        scene.run(Duration::ZERO);
+    }
+    assert_eq!(scene.workers[0].machine().giving().len(), 1);
+    assert_eq!(scene.workers[0].shortenings(), shortenings);
+
+    scene.run(DRAIN_TIMEOUT);
+    assert_eq!(scene.workers[0].finish_by(&overdue), Instant::ORIGIN);
+    assert_ne!(scene.workers[0].shortenings(), shortenings);
+}
+
+#[test]
 fn a_new_lease_does_not_reopen_the_drain_window_of_an_expired_one() {
     let mut scene = Scene::with(1);
     let assignment = scene.workers[0].assignment().unwrap();
