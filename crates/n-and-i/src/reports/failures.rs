@@ -4,6 +4,7 @@
 //! when dropped. So a failure cannot outlive its task. The worker's status lists the records, and
 //! load balancing uses them to decide whether a partition should move.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -89,14 +90,22 @@ impl FailureRecord {
         })
     }
 
-    /// Converts the record for load balancing. Returns `None` if the partition's number is out of
-    /// range.
-    fn to_failed_work(&self) -> Option<FailedWork> {
-        let partition = u16::try_from(self.partition).ok()?;
-        let mut work = FailedWork::new(partition, self.streak, self.error.clone());
+    /// Converts the record for load balancing, with the task's name and the error.
+    fn to_failed_work(&self, partition: u16) -> FailedWork {
+        let mut work = self.to_failed_work_without_text(partition);
         work.task.clone_from(&self.task);
+        work.error.clone_from(&self.error);
+        work
+    }
+
+    /// Converts the record without allocating. The task's name and the error are empty.
+    fn to_failed_work_without_text(&self, partition: u16) -> FailedWork {
+        let mut work = FailedWork::new(partition, self.streak, String::new());
+        if self.task.is_some() {
+            work.task = Some(String::new());
+        }
         work.impact = self.impact;
-        Some(work)
+        work
     }
 }
 
@@ -109,10 +118,33 @@ impl Failures {
         failures
     }
 
-    /// Returns every record, even of work that has recovered. Load balancing, in `n-and-i-core`,
+    /// Returns the current failures, grouped by partition. Load balancing, in `n-and-i-core`,
     /// decides from them whether a partition should move.
-    pub(crate) fn failed_work(&self) -> Vec<FailedWork> {
-        self.lock().iter().filter_map(|(_, record)| record.to_failed_work()).collect()
+    ///
+    /// The core needs every streak, but publishes the text of only one per partition: the longest,
+    /// and among equals the last by task and error. Only that text is copied. Copying and sorting
+    /// the texts of all failing tasks would hold up the driver, which has to renew the lease.
+    pub(crate) fn failed_work(&self, now: Instant) -> Vec<FailedWork> {
+        let records = self.lock();
+        let mut by_partition = BTreeMap::<u16, Vec<&FailureRecord>>::new();
+        for (_, record) in records.iter() {
+            if let Ok(partition) = u16::try_from(record.partition)
+                && record.streak.is_notable(now)
+            {
+                by_partition.entry(partition).or_default().push(record);
+            }
+        }
+        let mut work = Vec::with_capacity(records.len());
+        for (partition, mut failures) in by_partition {
+            // Move the longest streak to the end, which is also where the core's sort puts it.
+            let last = failures.len() - 1;
+            let (others, longest, _) = failures.select_nth_unstable_by_key(last, |&record| {
+                (record.streak.count(now), &record.task, &record.error)
+            });
+            work.extend(others.iter().map(|record| record.to_failed_work_without_text(partition)));
+            work.push(longest.to_failed_work(partition));
+        }
+        work
     }
 
     /// Starts to record the failures of a partition, or of one of its tasks. Unless the streak is

@@ -193,6 +193,20 @@ async fn tasks_are_the_default_load_and_one_bad_task_moves_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_published_error_is_that_of_the_longest_streak() {
+    let registry = registry();
+    let source = TaskSource::new(async |_| Ok::<_, Infallible>([(0, 30.0), (1, 0.0), (2, 30.0)]));
+    spawn_boxed(join(registry.clone(), partitions(1)).run_tasks(source, async |task| {
+        pass(*task.value()).await;
+        Err::<(), _>("refused")
+    }));
+    pass(120.0).await;
+    let summary = Summary::of(&read_view(&registry).await);
+    let errors: Vec<_> = summary.failing.iter().map(|(_, failing)| &failing.error).collect();
+    assert_eq!(errors, ["task 1: refused"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_partition_moves_if_all_its_tasks_fail() {
     assert_eq!(partition_counts(&run_tasks(&registry(), 0..36).await), [0, 4]);
 }

@@ -60,7 +60,7 @@ impl<'a> Reporting<'a> {
             return;
         }
         let loads = hub.loads.take();
-        let failed_work = hub.failures.failed_work();
+        let failed_work = hub.failures.failed_work(now);
         hub.with_worker(|worker| {
             if hub.loads.is_time() {
                 worker.declare_loads_as_time();
