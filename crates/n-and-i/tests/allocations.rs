@@ -1,5 +1,8 @@
 //! A worker's memory budget: 4 KiB on joining, and no allocation in a stable group.
 
+#[path = "allocations/tasks.rs"]
+mod tasks;
+
 use std::fmt::Debug;
 use std::pin::pin;
 use std::sync::Arc;

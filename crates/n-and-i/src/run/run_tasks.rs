@@ -20,6 +20,7 @@ mod runner;
 mod schedule;
 mod source;
 mod subscriptions;
+mod warnings;
 
 use std::convert::Infallible;
 use std::fmt::{Debug, Display};
@@ -55,6 +56,8 @@ impl Peers<Partitions> {
     ///   partitions that cause it, and loads the others without them.
     /// - **If a registry outage outlasts the lease**, all tasks end. They restart after the outage,
     ///   from a new load.
+    /// - **The warnings `task failed` and `task dropped` are limited** to 1,000 a minute each.
+    ///   `task warnings left out` counts the rest.
     ///
     /// Each run gets a clone of `work`. All tasks run inside this future, so they must not block.
     ///
@@ -97,6 +100,7 @@ impl Peers<Partitions> {
         let shared = &RunnerContext::new(Arc::clone(&self.hub), source.start_rate);
         let (loader, subscriptions) = Loader::new(source, Arc::clone(&self.hub));
         let mut loader = pin!(loader.run());
+        let mut summaries = pin!(shared.warnings.summarize());
         let mut runners = pin!(self.run_each(move |partition| async move {
             let subscription = subscriptions.subscribe(partition.number());
             Runner::new(shared, partition, subscription).run(work).await;
@@ -110,8 +114,10 @@ impl Peers<Partitions> {
             if polled.is_ready() {
                 return Poll::Ready(shared.take_error().map_or(Ok(()), Err));
             }
-            // The loader never completes, so this is always pending.
-            loader.as_mut().poll(cx).map(|never| match never {})
+            // Neither of these ever completes.
+            let Poll::Pending = summaries.as_mut().poll(cx);
+            let Poll::Pending = loader.as_mut().poll(cx);
+            Poll::Pending
         })
         .await
     }

@@ -6,6 +6,7 @@ mod numbers;
 mod outcomes;
 mod placement;
 mod routing;
+mod tasks;
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -8,6 +8,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use super::pacer::{Pacer, StartTicket};
+use super::warnings::TaskWarnings;
 use crate::log_target::TARGET;
 use crate::run::budget::Budget;
 use crate::telemetry::plain::{PlainDuration, PlainKey};
@@ -20,6 +21,7 @@ pub(super) struct RunnerContext<K, E> {
     /// runner charges it after it has polled its runs, not before, so that each runner gets to do
     /// some work and a busy partition cannot starve another.
     pub(super) budget: Budget,
+    pub(super) warnings: TaskWarnings,
     /// Queues the runners for each start of a task. `None` without a rate limit.
     pacer: Option<Mutex<Pacer<Waker>>>,
     /// The first error of a task whose partition had ended while the worker was stopping.
@@ -36,6 +38,7 @@ impl<K, E> RunnerContext<K, E> {
     pub(super) fn new(hub: Arc<Hub>, start_rate: Option<NonZeroU32>) -> Self {
         let pacer = start_rate.map(|rate| Mutex::new(Pacer::new(rate)));
         Self {
+            warnings: TaskWarnings::new(Arc::clone(&hub)),
             hub,
             budget: Budget::default(),
             pacer,
@@ -81,13 +84,8 @@ impl<K: Debug, E> RunnerContext<K, E> {
     pub(super) fn log_dropped_runs(&self) {
         let dropped_runs = std::mem::take(&mut *self.dropped_runs());
         for (partition, key) in dropped_runs {
-            self.log_dropped_run(partition, &key);
+            self.warnings.task_dropped(partition, &key);
         }
-    }
-
-    pub(super) fn log_dropped_run(&self, partition: i32, key: &K) {
-        let group = self.hub.group.name();
-        tracing::warn!(target: TARGET, group, partition, key = %PlainKey(key), "task dropped");
     }
 
     /// Logs that a task has returned `Ok` while it was live, and now waits for its restart.

@@ -80,14 +80,14 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
             // regained during the load, its new runner must not get this result, which may be
             // outdated by then.
             let subscribers = self.subscriptions.current();
-            let owned = subscribers.keys().copied().collect();
-            requests.update(new, &owned);
-            let Some(call) = schedule.poll_call(time.now(), &owned, &requests.wanted()) else {
+            let owned = &subscribers.partitions;
+            requests.update(new, owned);
+            let Some(call) = schedule.poll_call(time.now(), owned, &requests.wanted()) else {
                 continue;
             };
             match self.load(&call.partitions).await {
                 Ok(lists) => {
-                    schedule.handle_success(time.now(), &call, &owned);
+                    schedule.handle_success(time.now(), &call, owned);
                     self.log_duplicates(&lists);
                     let results = lists.into_iter().map(|(partition, list)| (partition, Ok(list)));
                     let accepted = deliver(&subscribers, results).collect().await;
@@ -124,16 +124,22 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
                 first = request;
             }
         }
-        // When the worker gains many partitions, `run_each` starts their runners over several
-        // polls. Yield once for each runner that is still missing, so that one load covers them
-        // all.
+        if self.subscriptions.has_changed() {
+            self.wait_for_runners().await;
+        }
+        let others = std::iter::from_fn(|| self.source.requests.try_recv().ok());
+        first.into_iter().chain(others).collect()
+    }
+
+    /// Yields once for each owned partition that has no runner yet. When the worker gains many
+    /// partitions, `run_each` starts their runners over several polls, and one load should cover
+    /// them all.
+    async fn wait_for_runners(&mut self) {
         for partition in self.hub.partitions() {
             if !self.subscriptions.contains(partition) {
                 yield_now().await;
             }
         }
-        let others = std::iter::from_fn(|| self.source.requests.try_recv().ok());
-        first.into_iter().chain(others).collect()
     }
 
     /// Loads the partitions, and logs a failure or a panic.
@@ -204,20 +210,22 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
         lists
     }
 
-    /// Warns of one key in each partition for which the load returned a key more than once.
+    /// Logs one warning if the load returned any key more than once. It names an example, and says
+    /// how many partitions have such a key.
     fn log_duplicates(&self, lists: &Lists<K, V>) {
+        let mut duplicates =
+            lists.iter().filter_map(|(partition, list)| Some((partition, list.duplicate()?)));
+        let Some((partition, key)) = duplicates.next() else { return };
+        let partitions = 1 + duplicates.count();
         let group = self.hub.group.name();
-        for (partition, list) in lists {
-            if let Some(key) = list.duplicate() {
-                tracing::warn!(
-                    target: TARGET,
-                    group,
-                    partition,
-                    key = %PlainKey(&key),
-                    "duplicate task key"
-                );
-            }
-        }
+        tracing::warn!(
+            target: TARGET,
+            group,
+            partition,
+            key = %PlainKey(&key),
+            partitions,
+            "duplicate task key"
+        );
     }
 }
 
@@ -230,7 +238,7 @@ fn deliver<K, V>(
 ) -> mpsc::UnboundedReceiver<i32> {
     let (receipt, accepted) = mpsc::unbounded();
     for (partition, result) in results {
-        if let Some(subscriber) = subscribers.get(&partition) {
+        if let Some(subscriber) = subscribers.senders.get(&partition) {
             subscriber.unbounded_send(Delivery { result, receipt: receipt.clone() }).ok();
         }
     }

@@ -4,7 +4,10 @@
 //! So each request keeps the set of partitions that it still waits for. It is answered when that
 //! set is empty, or when a load fails for one of them.
 //!
-//! A request comes from a `Reloader`, or from a new runner.
+//! A request comes from a `Reloader`, or from a new runner. Equal requests that arrive between the
+//! starts of two loads share one set, or each call of `reload` would copy all owned partitions.
+
+use std::collections::BTreeMap;
 
 use futures_channel::oneshot;
 
@@ -21,8 +24,19 @@ struct WaitingRequest {
     /// Whether the request is for a single partition, such as that of a key. It then fails if the
     /// worker does not own that partition.
     is_for_key: bool,
-    /// Where the answer goes. `None` if nobody waits for it, as for a new runner's request.
-    reply: Option<oneshot::Sender<Result<(), ReloadError>>>,
+    /// Where the answer goes: one sender for each caller. Nobody waits for a new runner's request.
+    replies: Vec<oneshot::Sender<Result<(), ReloadError>>>,
+}
+
+impl WaitingRequest {
+    /// Creates a request for one partition, or for all `owned` partitions if that is `None`.
+    fn new(partition: Option<i32>, owned: &Batch) -> Self {
+        let remaining = match partition {
+            Some(partition) => Batch::from([partition]),
+            None => owned.clone(),
+        };
+        Self { remaining, is_for_key: partition.is_some(), replies: Vec::new() }
+    }
 }
 
 impl Requests {
@@ -37,12 +51,15 @@ impl Requests {
 
     /// Adds requests, and stops waiting for partitions that the worker does not own.
     pub(super) fn update(&mut self, new: Vec<LoadRequest>, owned: &Batch) {
+        // Merge the new requests only with each other. An older request no longer waits for the
+        // partitions that were loaded since it arrived, and a new one needs those loaded again.
+        let mut positions = BTreeMap::new();
         for LoadRequest { partition, reply } in new {
-            let remaining = match partition {
-                Some(partition) => Batch::from([partition]),
-                None => owned.clone(),
-            };
-            self.0.push(WaitingRequest { remaining, is_for_key: partition.is_some(), reply });
+            let position = *positions.entry(partition).or_insert(self.0.len());
+            if position == self.0.len() {
+                self.0.push(WaitingRequest::new(partition, owned));
+            }
+            self.0[position].replies.extend(reply);
         }
         self.handle_lost(|partition| !owned.contains(partition));
     }
@@ -86,8 +103,8 @@ impl Requests {
     fn answer(&mut self, decide: impl Fn(&mut WaitingRequest) -> Option<Result<(), ReloadError>>) {
         self.0.retain_mut(|waiting| {
             let Some(result) = decide(waiting) else { return true };
-            if let Some(reply) = waiting.reply.take() {
-                reply.send(result).ok();
+            for reply in waiting.replies.drain(..) {
+                reply.send(result.clone()).ok();
             }
             false
         });

@@ -23,13 +23,11 @@ use super::pacer::{StartTicket, StartTurn};
 use super::roster::{Roster, RunCommand};
 use super::run::run;
 use super::subscriptions::{Delivery, Receipt, Subscription};
-use crate::log_target::TARGET;
 use crate::ownership::{Partition, Task, TaskLease};
 use crate::reports::FailureStreak;
 use crate::run::budget::Budget;
 use crate::run::outcome::WorkOutcome;
 use crate::telemetry::metrics;
-use crate::telemetry::plain::{PlainKey, optional_duration};
 
 /// Runs the tasks of one partition. `run_tasks` is built on `run_each`, and gives it one runner for
 /// each partition.
@@ -135,8 +133,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
     fn poll_deliveries(&mut self, cx: &mut Context<'_>) -> usize {
         let mut effort = 0;
         while let Some(subscription) = &mut self.subscription
-            && let Poll::Ready(Some(Delivery { result, receipt })) =
-                subscription.poll_next_unpin(cx)
+            && let Poll::Ready(Some(Delivery { result, receipt })) = subscription.poll_delivery(cx)
         {
             match result {
                 Ok(list) => {
@@ -251,22 +248,13 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
     /// error for `run_tasks` to return.
     fn handle_end(&mut self, (key, _): &(K, V), outcome: WorkOutcome<E>) {
         let hub = &self.shared.hub;
-        let group = hub.group.name();
         let partition = self.partition.number();
         self.leases.remove(key);
         let streak = self.failing_tasks.remove(key);
         let delay = self.roster.handle_end(self.now(), key);
         if let Some(error) = outcome.failure() {
             metrics::work_failed(&hub.group);
-            tracing::warn!(
-                target: TARGET,
-                group,
-                partition,
-                key = %PlainKey(&key),
-                error,
-                delay = optional_duration(delay),
-                "task failed"
-            );
+            self.shared.warnings.task_failed(partition, key, &error, delay);
             // Only a task that will restart counts as failing.
             if delay.is_some() {
                 let streak = self.record_failure(streak, Some(key), error);
@@ -276,7 +264,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         match outcome {
             WorkOutcome::Dropped => {
                 metrics::work_dropped(&hub.group);
-                self.shared.log_dropped_run(partition, key);
+                self.shared.warnings.task_dropped(partition, key);
             }
             // A run can notice the end of the partition's lease before the roster is told of it.
             // The roster then schedules a restart, although the run has returned as it should.

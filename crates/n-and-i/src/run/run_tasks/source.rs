@@ -21,7 +21,7 @@ type LoadFn<K, V> = dyn FnMut(Vec<i32>) -> BoxFuture<'static, Result<Vec<(K, V)>
 ///
 /// | the load function | result |
 /// |---|---|
-/// | returns a key twice | a warning names the key. A run that has one of the values continues. Otherwise the first value wins. The partition is listed as [failing](crate::Failure) until the next good load, but does not move for that |
+/// | returns a key twice | one warning for each load names such a key. A run that has one of the values continues. Otherwise the first value wins. The partition is listed as [failing](crate::Failure) until the next good load, but does not move for that |
 /// | returns tasks of other partitions | they are ignored. The first is logged at `info`, because it can indicate a wrong filter |
 /// | omits a task | the task ends |
 /// | reads from a lagging replica | the worker applies the old list, until a later load corrects it |

@@ -7,11 +7,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
 
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
+use futures_util::StreamExt;
 
 use super::reloader::Reloader;
 use super::roster::TaskList;
+use super::schedule::Batch;
 
 /// The result of a load for one partition.
 pub(super) struct Delivery<K, V> {
@@ -22,45 +25,90 @@ pub(super) struct Delivery<K, V> {
 /// Tells the loader how far a delivery has come. A runner sends its partition's number to accept
 /// the delivery. The load is applied when all clones of the receipt are dropped.
 pub(super) type Receipt = UnboundedSender<i32>;
-/// A runner's end of its channel. The runner drops it when its partition's lease ends.
-pub(super) type Subscription<K, V> = UnboundedReceiver<Delivery<K, V>>;
 /// The loader's ends of the channels, by partition.
-pub(super) type Subscribers<K, V> = BTreeMap<i32, UnboundedSender<Delivery<K, V>>>;
+type Senders<K, V> = BTreeMap<i32, UnboundedSender<Delivery<K, V>>>;
 
 /// The channels of all runners, shared between the runners and the loader.
 pub(super) struct Subscriptions<K, V> {
-    subscribers: Mutex<Subscribers<K, V>>,
+    channels: Mutex<Channels<K, V>>,
     /// Asks the loader for the first load of a new runner.
     reloader: Reloader<K>,
 }
 
+struct Channels<K, V> {
+    senders: Senders<K, V>,
+    /// The latest snapshot, or `None` if a runner has subscribed or left since. Loads reuse it, so
+    /// that the cost of loading one partition does not depend on how many the worker owns.
+    snapshot: Option<Arc<Subscribers<K, V>>>,
+}
+
+/// A snapshot of the runners that listen for tasks.
+pub(super) struct Subscribers<K, V> {
+    pub(super) senders: Senders<K, V>,
+    /// The keys of `senders`.
+    pub(super) partitions: Batch,
+}
+
 impl<K, V> Subscriptions<K, V> {
     pub(super) fn new(reloader: Reloader<K>) -> Arc<Self> {
-        Arc::new(Self { subscribers: Mutex::default(), reloader })
+        let channels = Mutex::new(Channels { senders: Senders::new(), snapshot: None });
+        Arc::new(Self { channels, reloader })
     }
 
     /// Subscribes to a partition's tasks, and requests their first load.
-    pub(super) fn subscribe(&self, partition: i32) -> Subscription<K, V> {
-        let (sender, subscription) = unbounded();
-        self.lock().insert(partition, sender);
+    pub(super) fn subscribe(self: Arc<Self>, partition: i32) -> Subscription<K, V> {
+        let (sender, receiver) = unbounded();
+        let mut channels = self.lock();
+        channels.senders.insert(partition, sender);
+        channels.snapshot = None;
+        drop(channels);
         self.reloader.announce(partition);
-        subscription
+        Subscription { receiver, subscriptions: self }
     }
 
     /// Returns whether a runner listens for this partition's tasks.
     pub(super) fn contains(&self, partition: i32) -> bool {
-        self.lock().get(&partition).is_some_and(|sender| !sender.is_closed())
+        self.lock().senders.get(&partition).is_some_and(|sender| !sender.is_closed())
+    }
+
+    /// Returns whether a runner has subscribed or left since the last call of
+    /// [`current`](Self::current).
+    pub(super) fn has_changed(&self) -> bool {
+        self.lock().snapshot.is_none()
     }
 
     /// Returns the channels of the runners that listen now, and forgets the others. The loader
     /// calls this before a load, and sends the result only to these channels.
-    pub(super) fn current(&self) -> Subscribers<K, V> {
-        let mut subscribers = self.lock();
-        subscribers.retain(|_, sender| !sender.is_closed());
-        subscribers.clone()
+    pub(super) fn current(&self) -> Arc<Subscribers<K, V>> {
+        let Channels { senders, snapshot } = &mut *self.lock();
+        let snapshot = snapshot.get_or_insert_with(|| {
+            senders.retain(|_, sender| !sender.is_closed());
+            let partitions = senders.keys().copied().collect();
+            Arc::new(Subscribers { senders: senders.clone(), partitions })
+        });
+        Arc::clone(snapshot)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Subscribers<K, V>> {
-        self.subscribers.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Channels<K, V>> {
+        self.channels.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A runner's end of its channel. The runner drops it when its partition's lease ends.
+pub(super) struct Subscription<K, V> {
+    receiver: UnboundedReceiver<Delivery<K, V>>,
+    subscriptions: Arc<Subscriptions<K, V>>,
+}
+
+impl<K, V> Subscription<K, V> {
+    pub(super) fn poll_delivery(&mut self, cx: &mut Context<'_>) -> Poll<Option<Delivery<K, V>>> {
+        self.receiver.poll_next_unpin(cx)
+    }
+}
+
+impl<K, V> Drop for Subscription<K, V> {
+    fn drop(&mut self) {
+        self.receiver.close();
+        self.subscriptions.lock().snapshot = None;
     }
 }

@@ -1,0 +1,142 @@
+//! The warnings about single tasks, and their rate limit.
+//!
+//! When a shared dependency is down, every task fails again and again, and a line for each failure
+//! would flood the log. So a worker logs a limited number per minute, and then says how many it has
+//! left out. `task failed` and `task dropped` each have their own limit, so that a flood of
+//! failures does not hide a dropped task.
+
+use std::convert::Infallible;
+use std::fmt::Debug;
+use std::future::poll_fn;
+use std::mem;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
+use std::time::Duration;
+
+use n_and_i_core::Instant;
+
+use crate::log_target::TARGET;
+use crate::telemetry::plain::{PlainKey, optional_duration};
+use crate::worker::Hub;
+
+/// The most warnings of one kind in a window. With its backoff, a task fails at most six times in a
+/// minute, so a worker with 150 tasks logs every failure.
+const MAX_WARNINGS: u32 = 1_000;
+const WINDOW: Duration = Duration::from_secs(60);
+/// The time from the first warning that is left out to the summary that counts it.
+const SUMMARY_DELAY: Duration = Duration::from_secs(10);
+
+/// Logs the warnings about a worker's tasks. Dropping it logs the last summary.
+pub(super) struct TaskWarnings {
+    hub: Arc<Hub>,
+    limits: Mutex<Limits>,
+}
+
+#[derive(Default)]
+struct Limits {
+    failed: RateLimit,
+    dropped: RateLimit,
+}
+
+impl TaskWarnings {
+    pub(super) fn new(hub: Arc<Hub>) -> Self {
+        Self { hub, limits: Mutex::default() }
+    }
+
+    /// Logs or counts a failure. `delay` is the time until the task restarts, if it does.
+    pub(super) fn task_failed(
+        &self,
+        partition: i32,
+        key: &impl Debug,
+        error: &str,
+        delay: Option<Duration>,
+    ) {
+        let now = self.hub.time.now();
+        if !self.lock().failed.admit(now) {
+            return;
+        }
+        let group = self.hub.group.name();
+        tracing::warn!(
+            target: TARGET,
+            group,
+            partition,
+            key = %PlainKey(key),
+            error,
+            delay = optional_duration(delay),
+            "task failed"
+        );
+    }
+
+    /// Logs or counts a run that was cancelled at its drain deadline.
+    pub(super) fn task_dropped(&self, partition: i32, key: &impl Debug) {
+        let now = self.hub.time.now();
+        if !self.lock().dropped.admit(now) {
+            return;
+        }
+        let group = self.hub.group.name();
+        tracing::warn!(target: TARGET, group, partition, key = %PlainKey(key), "task dropped");
+    }
+
+    /// Logs the summaries. They follow a timer, and not the next warning, which may never come.
+    ///
+    /// Poll this after each poll of the runners. Warnings arise only there, so it needs no waker to
+    /// learn that one was left out.
+    pub(super) async fn summarize(&self) -> Infallible {
+        loop {
+            poll_fn(|_| if self.has_left_out() { Poll::Ready(()) } else { Poll::Pending }).await;
+            self.hub.time.sleep_for(SUMMARY_DELAY).await;
+            self.log_summary();
+        }
+    }
+
+    fn has_left_out(&self) -> bool {
+        let limits = self.lock();
+        limits.failed.left_out > 0 || limits.dropped.left_out > 0
+    }
+
+    fn log_summary(&self) {
+        let failed = mem::take(&mut self.lock().failed.left_out);
+        let dropped = mem::take(&mut self.lock().dropped.left_out);
+        let group = self.hub.group.name();
+        tracing::warn!(target: TARGET, group, failed, dropped, "task warnings left out");
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Limits> {
+        self.limits.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for TaskWarnings {
+    fn drop(&mut self) {
+        // The panic may come from the user's subscriber, and a second one would abort the process.
+        if self.has_left_out() && !std::thread::panicking() {
+            self.log_summary();
+        }
+    }
+}
+
+/// Counts the warnings of one kind. A window begins with the first warning after the previous one.
+#[derive(Default)]
+struct RateLimit {
+    window_end: Instant,
+    /// How many warnings were logged in the current window.
+    logged: u32,
+    /// How many warnings were left out since the last summary.
+    left_out: u64,
+}
+
+impl RateLimit {
+    /// Counts a warning, and returns whether to log it.
+    fn admit(&mut self, now: Instant) -> bool {
+        if now >= self.window_end {
+            self.window_end = now.saturating_add(WINDOW);
+            self.logged = 0;
+        }
+        if self.logged == MAX_WARNINGS {
+            self.left_out += 1;
+            return false;
+        }
+        self.logged += 1;
+        true
+    }
+}

@@ -1,0 +1,23 @@
+//! The counter of failed tasks.
+
+use std::convert::Infallible;
+
+use futures_lite::future::{block_on, or};
+use n_and_i::TaskSource;
+use n_and_i_test_support::manual::partitioned;
+
+use crate::{LEASED, recorded};
+
+#[test]
+fn failures_are_counted_even_if_their_warnings_are_left_out() {
+    let (numbers, _time, _registry, mut driver, peers) = recorded(partitioned());
+    driver.run(LEASED);
+    let source = TaskSource::new(async |_| Ok::<_, Infallible>((0..1_500).map(|key| (key, ()))));
+    let reloader = source.reloader();
+    let work = peers.run_tasks(source, async |_| Err("no connection"));
+    let loaded = async { reloader.reload().await.map_err(|_| "the load failed") };
+    numbers.during(|| block_on(or(work, loaded))).unwrap();
+
+    let counts: Vec<_> = numbers.all_counts("n_and_i_work_failed_total").into_values().collect();
+    assert_eq!(counts, [1_500]);
+}
