@@ -4,6 +4,8 @@
 //! recent ones that share a task with it. The earlier lease must have ended, its drain deadline
 //! must have passed, and the fencing token must have risen.
 
+mod bounds;
+
 use std::collections::VecDeque;
 use std::fmt;
 use std::time::Duration;
@@ -12,6 +14,7 @@ use n_and_i_core::Share;
 
 use crate::server::Incarnation;
 use crate::tasks::Tasks;
+use bounds::Bounds;
 
 /// How many past leases are kept for token checks, in addition to those with open drain windows.
 const REMEMBERED: usize = 512;
@@ -137,6 +140,10 @@ pub(crate) struct Claims {
     past: VecDeque<Claim>,
     /// Tokens granted before this time are not compared.
     tokens_from: u64,
+    /// Covers all present and past claims. Whatever moves a deadline later must update it.
+    bounds: Bounds,
+    /// The number of grants since `bounds` was rebuilt.
+    grants: usize,
 }
 
 impl Claims {
@@ -147,13 +154,37 @@ impl Claims {
             self.present.resize(claim.worker + 1, None);
         }
         let worker = claim.worker;
+        self.bounds.cover(&claim, self.tokens_from);
         self.present[worker] = Some(claim);
+        self.grants += 1;
+        if self.grants > self.present.len() + self.past.len() {
+            self.rebuild_bounds();
+        }
         violation
     }
 
+    /// Drops the bounds of forgotten claims, so that they do not pile up in a long run.
+    fn rebuild_bounds(&mut self) {
+        self.grants = 0;
+        self.bounds = Bounds::default();
+        for claim in self.present.iter().flatten().chain(&self.past) {
+            self.bounds.cover(claim, self.tokens_from);
+        }
+    }
+
     fn check(&self, new: &Claim) -> Option<Violation> {
+        if self.bounds.may_conflict(new, self.tokens_from) {
+            self.compare_with_all(new)
+        } else {
+            None
+        }
+    }
+
+    fn compare_with_all(&self, new: &Claim) -> Option<Violation> {
         let token = new.token();
         for old in self.present.iter().flatten().chain(&self.past) {
+            #[cfg(test)]
+            crate::cost::count(&crate::cost::COMPARISONS);
             let conflict = if old.until > new.from {
                 Violation::TwoOwners
             } else if old.drain_until > new.from {
@@ -174,7 +205,11 @@ impl Claims {
     pub(crate) fn extend(&mut self, worker: usize, now: u64, until: u64) -> Option<Violation> {
         let claim = self.present.get_mut(worker)?.as_mut()?;
         let lapsed = claim.until <= now && until > now;
+        let is_later = until > claim.until;
         claim.until = until;
+        if is_later {
+            self.bounds.cover(claim, self.tokens_from);
+        }
         if !lapsed {
             return None;
         }
@@ -187,6 +222,7 @@ impl Claims {
         let mut claim = self.present.get_mut(worker)?.take()?;
         claim.until = claim.until.min(now);
         claim.drain_until = drain_until;
+        self.bounds.cover(&claim, self.tokens_from);
         let is_drained = |past: &Claim| past.drain_until <= now;
         while self.past.len() >= REMEMBERED && self.past.front().is_some_and(is_drained) {
             self.past.pop_front();
@@ -200,6 +236,7 @@ impl Claims {
         let is_its = |claim: &&mut Claim| (claim.worker, claim.life) == (who.worker, who.life);
         if let Some(latest) = self.past.iter_mut().rfind(is_its) {
             latest.drain_until = until;
+            self.bounds.cover(latest, self.tokens_from);
         }
     }
 
@@ -209,6 +246,7 @@ impl Claims {
         for claim in &mut self.past {
             if (claim.worker, claim.life) == (who.worker, who.life) && claim.drain_until > now {
                 claim.drain_until = claim.drain_until.max(until);
+                self.bounds.cover(claim, self.tokens_from);
             }
         }
     }
@@ -245,6 +283,7 @@ mod tests {
     use n_and_i_core::Pair;
 
     use super::*;
+    use crate::random::Random;
     use crate::tasks::Sharing;
 
     fn pair(i: u32, n: u32) -> Pair {
@@ -341,6 +380,32 @@ mod tests {
             claims.end(worker, 200, 0);
         }
         assert_eq!(claims.past.len(), REMEMBERED);
+    }
+
+    #[test]
+    fn the_bounds_hide_no_violation() {
+        for seed in 0..200 {
+            let mut random = Random::new(seed);
+            let mut claims = Claims::default();
+            let mut now = 0;
+            for _ in 0..60 {
+                now += random.between(0, 100);
+                let later = now + random.between(0, 300);
+                let worker = random.index(3);
+                let who = Incarnation { worker, life: 1 };
+                let tasks = random.pick(&[pair(0, 2), pair(1, 2), pair(1, 3), pair(2, 4)]);
+                let new = claim(worker, tasks, now / 50 + random.between(0, 4), now);
+                assert_eq!(claims.check(&new), claims.compare_with_all(&new), "seed {seed}");
+                match random.index(6) {
+                    0 => drop(claims.grant(new)),
+                    1 => drop(claims.extend(worker, now, later)),
+                    2 => drop(claims.end(worker, now, later)),
+                    3 => claims.drains(who, later),
+                    4 => claims.revoke(who, now, later),
+                    _ => claims.ignore_tokens_until(now.saturating_sub(random.between(0, 500))),
+                }
+            }
+        }
     }
 
     #[test]

@@ -35,6 +35,8 @@
 mod account;
 mod claims;
 mod clock;
+#[cfg(test)]
+mod cost;
 pub mod embedding;
 mod faults;
 mod pairs;
@@ -43,6 +45,7 @@ mod plan;
 mod process;
 mod random;
 mod rehearsal;
+mod replication;
 mod run;
 mod scenario;
 mod server;

@@ -8,11 +8,11 @@ use std::fmt;
 
 use n_and_i::Reason;
 use n_and_i::partitions::{Era, PartitionSet, worker};
-use n_and_i::store::Store;
 use n_and_i_core::{AttemptId, Diagnostic, Instant, Lease, ServerTime, Timing, WorkerId};
 
 use crate::clock::WorkerClock;
 use crate::faults::Fault;
+use crate::replication::ReplicatedStore;
 use crate::server::{Answer, Envelope, Incarnation, Request};
 
 /// A consumer's mean and maximum drain time, in intervals.
@@ -185,7 +185,12 @@ pub(crate) trait Program {
 
     /// Lets the program tamper with a store that has just answered. Returns whether the caller
     /// crashes.
-    fn on_answer(&mut self, _answer: &Answer, _store: &mut Store, _at: ServerTime) -> bool {
+    fn on_answer(
+        &mut self,
+        _answer: &Answer,
+        _store: &mut ReplicatedStore,
+        _at: ServerTime,
+    ) -> bool {
         false
     }
 

@@ -1,10 +1,10 @@
 //! The simulated server: its data, its clock and their faults.
 //!
 //! The server keeps the real in-memory `Store`, and adds what can go wrong around it: refusals,
-//! stalls, clock steps, restarts and failovers. For a failover that loses writes, it keeps a
-//! snapshot from before each recent request.
+//! stalls, clock steps, restarts and failovers. Each request that it executes counts as one write,
+//! which a failover may lose.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::mem;
 
 use n_and_i::partitions::{self, Era, Says, Table};
@@ -14,11 +14,11 @@ use n_and_i_core::{
     AttemptId, Failure, HandOffReply, Left, News, Reply, ServerTime, Stamp, Timing, WorkerId,
 };
 
+use crate::replication::ReplicatedStore;
+
 /// The server's time when true time begins: some real date.
 const EPOCH_MICROS: i64 = 1_800_000_000_000_000;
 const NANOS_PER_MICRO: u64 = 1_000;
-/// How many past states a rollback may return to.
-const SNAPSHOTS: usize = 64;
 /// How many nanoseconds of writes a failover may lose if the server hides data loss. The protocol
 /// assumes at most a tenth of an interval there, so this is a tenth of the shortest simulated one.
 const HIDDEN_LOSS: u64 = 25_000_000;
@@ -94,7 +94,7 @@ pub(crate) enum Answer {
 
 #[derive(Debug)]
 pub(crate) struct Server {
-    store: Store,
+    pub(crate) store: ReplicatedStore,
     /// The lease tables of other groups, by tag.
     other_groups: BTreeMap<Box<str>, Option<Table>>,
     /// How far its clock is ahead of true time, in microseconds.
@@ -105,9 +105,6 @@ pub(crate) struct Server {
     /// Whether the lease table is not told the `identity`, as on a Redis service that hides its
     /// replication id.
     pub(crate) hides_data_loss: bool,
-    /// The state before each recent write, and the write's true time.
-    snapshots: VecDeque<(Store, u64)>,
-    keep_snapshots: bool,
     next_stamp: u128,
     /// The true times until which the server returns errors, and until which it stalls.
     pub(crate) refuses_until: u64,
@@ -127,15 +124,13 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    pub(crate) fn new(terms: Terms, phase: i64, keep_snapshots: bool) -> Self {
+    pub(crate) fn new(terms: Terms, phase: i64, may_roll_back: bool) -> Self {
         Self {
-            store: Store::new(terms),
+            store: ReplicatedStore::new(Store::new(terms), may_roll_back),
             other_groups: BTreeMap::new(),
             offset: EPOCH_MICROS + phase,
             identity: 0,
             hides_data_loss: false,
-            snapshots: VecDeque::new(),
-            keep_snapshots,
             next_stamp: 0,
             refuses_until: 0,
             stopped_until: 0,
@@ -178,7 +173,6 @@ impl Server {
                 Request::Release(_) => None,
             };
         }
-        self.keep_snapshot(now);
         let at = self.time(now);
         let server = self.identity;
         let failed = |refusal: Refusal| Answer::Failed(refusal.failure(at));
@@ -187,76 +181,63 @@ impl Server {
                 self.next_stamp += 1;
                 let stamp = Stamp::from_u128(self.next_stamp);
                 let registration = Registration { worker, stamp, not_after, key };
-                let result = self.store.count(at, server, terms, registration);
+                let result = self
+                    .store
+                    .write(now, move |store| store.count(at, server, terms, registration));
                 self.counted += u64::from(result.is_ok());
                 Some((attempt, result.map_or_else(failed, Answer::Counted)))
             }
             Request::HandOff { attempt, message } => {
-                let result = self.store.hand_off(at, server, (terms, timing), worker, message);
+                let result = self.store.write(now, move |store| {
+                    store.hand_off(at, server, (terms, timing), worker, message)
+                });
                 let has_place = matches!(result, Ok(HandOffReply { news: News::Place { .. }, .. }));
                 self.hand_offs += u64::from(has_place);
                 Some((attempt, result.map_or_else(failed, Answer::HandOff)))
             }
             Request::View { attempt, request } => {
-                Some((attempt, Answer::Viewed(self.store.view(at, &request))))
+                let reply = self.store.write(now, move |store| store.view(at, &request));
+                Some((attempt, Answer::Viewed(reply)))
             }
             Request::Release(left) => {
-                self.store.release(at, timing, worker, left);
+                self.store.write(now, move |store| store.release(at, timing, worker, left));
                 None
             }
             Request::Lease { attempt, request } => {
                 let answer = match other_group {
                     Some(tag) => {
+                        // The request counts as a write, but a rollback spares other groups.
+                        self.store.write(now, |_| ());
                         let table = self.other_groups.entry(tag).or_default();
                         Table::answer(table, terms.into(), &request, at, Some(server.into()))
                     }
-                    None if is_table_only => self.lease_without_notes(now, terms, &request),
-                    None => self.lease(now, terms, &request),
+                    None => self.lease(now, terms, request, is_table_only),
                 };
                 Some((attempt, Answer::Leased(Box::new(answer))))
             }
         }
     }
 
-    fn lease_without_notes(
-        &mut self,
-        now: u64,
-        terms: Terms,
-        request: &partitions::Request,
-    ) -> partitions::Answer {
-        // Set the notes, the plan and the commands aside, so that the request sees none of them.
-        // `swap` exchanges two stores, except for their lease tables and counters.
-        let swap = |one: &mut Store, other: &mut Store| {
-            mem::swap(one, other);
-            mem::swap(&mut one.table, &mut other.table);
-            mem::swap(&mut one.counted, &mut other.counted);
-        };
-        let mut aside = Store::new(terms);
-        swap(&mut self.store, &mut aside);
-        let mut answer = self.lease(now, terms, request);
-        swap(&mut self.store, &mut aside);
-        if let partitions::Answer::Renewed(renewed) = &mut answer {
-            renewed.version = None;
-        }
-        answer
-    }
-
     fn lease(
         &mut self,
         now: u64,
         terms: Terms,
-        request: &partitions::Request,
+        request: Box<partitions::Request>,
+        is_table_only: bool,
     ) -> partitions::Answer {
         let members = |store: &Store| store.table.as_ref().map_or(0, Table::members);
-        let before = members(&self.store);
+        let before = members(self.store.get());
+        let stands_by = request.says == Says::StandsBy;
+        let at = self.time(now);
         let server = if self.hides_data_loss { None } else { Some(self.identity.into()) };
-        let answer = self.store.lease(self.time(now), server, terms, request);
+        let lease = if is_table_only { lease_without_notes } else { Store::lease };
+        let answer = self.store.write(now, move |store| lease(store, at, server, terms, &request));
         match &answer {
             partitions::Answer::Renewed(renewed) => {
                 self.counted += 1;
                 let owns = renewed.has.as_ref().is_some_and(|has| !has.partitions.is_empty());
-                let has_place = owns && members(&self.store) == before;
-                self.hand_offs += u64::from(request.says == Says::StandsBy && has_place);
+                let has_place = owns && members(self.store.get()) == before;
+                self.hand_offs += u64::from(stands_by && has_place);
             }
             partitions::Answer::NewEra { era, .. }
                 if self.era.is_none_or(|(known, _)| known != *era) =>
@@ -279,19 +260,10 @@ impl Server {
         if is_behind { self.era.map(|(_, since)| since) } else { None }
     }
 
-    fn keep_snapshot(&mut self, now: u64) {
-        if self.keep_snapshots {
-            if self.snapshots.len() == SNAPSHOTS {
-                self.snapshots.pop_front();
-            }
-            self.snapshots.push_back((self.store.clone(), now));
-        }
-    }
-
     /// Increments the counter like a worker of another implementation.
     pub(crate) fn increment(&mut self, now: u64, terms: Terms) {
         let at = self.time(now);
-        if let Counted::Counters(store) = &mut self.store.counted {
+        if let Counted::Counters(store) = &mut self.store.edit().counted {
             store.increment(at, terms, true);
             self.counted += 1;
         }
@@ -307,34 +279,47 @@ impl Server {
     }
 
     /// Fails over to a replica that lags by this many writes.
-    pub(crate) fn roll_back(&mut self, now: u64, writes: usize) {
-        let mut kept = self.snapshots.len().saturating_sub(writes);
+    pub(crate) fn roll_back(&mut self, now: u64, mut writes: usize) {
         if self.hides_data_loss {
-            kept = kept.max(self.snapshots.partition_point(|(_, time)| time + HIDDEN_LOSS < now));
+            writes = writes.min(self.store.writes_since(now.saturating_sub(HIDDEN_LOSS)));
         }
-        if let Some((store, _)) = self.snapshots.get(kept) {
-            self.store = store.clone();
-            self.snapshots.truncate(kept);
-        }
+        self.store.roll_back(writes);
         self.identity += 1;
     }
 
-    pub(crate) fn snapshots(&self) -> usize {
-        self.snapshots.len()
-    }
-
     pub(crate) fn flush(&mut self) {
-        self.store.clear();
+        self.store.edit().clear();
         self.other_groups.clear();
     }
 
     pub(crate) fn restart_empty(&mut self) {
         self.flush();
-        self.snapshots.clear();
+        self.store.clear_log();
         self.identity += 1;
     }
+}
 
-    pub(crate) fn store(&mut self) -> &mut Store {
-        &mut self.store
+/// Works like [`Store::lease`], but the request sees no notes, plan or commands.
+fn lease_without_notes(
+    store: &mut Store,
+    at: ServerTime,
+    server: Option<u128>,
+    terms: Terms,
+    request: &partitions::Request,
+) -> partitions::Answer {
+    // Set the notes, the plan and the commands aside. `swap` exchanges two stores, except for their
+    // lease tables and counters.
+    let swap = |one: &mut Store, other: &mut Store| {
+        mem::swap(one, other);
+        mem::swap(&mut one.table, &mut other.table);
+        mem::swap(&mut one.counted, &mut other.counted);
+    };
+    let mut aside = Store::new(terms);
+    swap(store, &mut aside);
+    let mut answer = store.lease(at, server, terms, request);
+    swap(store, &mut aside);
+    if let partitions::Answer::Renewed(renewed) = &mut answer {
+        renewed.version = None;
     }
+    answer
 }

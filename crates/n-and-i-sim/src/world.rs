@@ -103,7 +103,7 @@ impl<P: Program> World<P> {
     pub(crate) fn new(program: P, scenario: &Scenario, seed: u64, trace: bool) -> Self {
         let mut random = Random::new(seed);
         let phase = i64::try_from(random.between(0, 1 << 40)).unwrap_or(0);
-        let keep_snapshots = scenario.faults.rate(Fault::Rollback) > 0.0;
+        let may_roll_back = scenario.faults.rate(Fault::Rollback) > 0.0;
         let mut world = Self {
             program,
             scenario: scenario.clone(),
@@ -114,7 +114,7 @@ impl<P: Program> World<P> {
             events: Slab::new(),
             random,
             servers: (0..P::SERVERS)
-                .map(|_| Server::new(scenario.terms(scenario.timing), phase, keep_snapshots))
+                .map(|_| Server::new(scenario.terms(scenario.timing), phase, may_roll_back))
                 .collect(),
             workers: Vec::new(),
             claims: Claims::default(),

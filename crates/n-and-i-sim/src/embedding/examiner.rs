@@ -5,7 +5,6 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use n_and_i::store::Store;
 use n_and_i_core::{ServerTime, Timing};
 
 use super::Expectations;
@@ -19,6 +18,7 @@ use crate::clock::WorkerClock;
 use crate::faults::Fault;
 use crate::process::{Program, Replica, Step};
 use crate::random::Random;
+use crate::replication::ReplicatedStore;
 use crate::scenario::Scenario;
 use crate::server::{Answer, Incarnation};
 
@@ -97,8 +97,8 @@ impl<'a> Program for Examiner<'_, '_, 'a> {
         self.operator.is_finished()
     }
 
-    fn on_answer(&mut self, _answer: &Answer, store: &mut Store, at: ServerTime) -> bool {
-        self.operator.use_store(&mut self.ledger.borrow_mut(), store, at);
+    fn on_answer(&mut self, _answer: &Answer, store: &mut ReplicatedStore, at: ServerTime) -> bool {
+        self.operator.use_store(&mut self.ledger.borrow_mut(), store.edit(), at);
         false
     }
 

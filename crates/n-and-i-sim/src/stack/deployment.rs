@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use n_and_i::partitions::{self, Era, ViewReply};
-use n_and_i::store::Store;
 use n_and_i_core::{ServerTime, Timing};
 
 use super::forwarding::SharedNetwork;
@@ -17,6 +16,7 @@ use crate::clock::WorkerClock;
 use crate::process::{Process, Program, Replica, Step};
 use crate::random::Random;
 use crate::rehearsal::{Time, TrueTime};
+use crate::replication::ReplicatedStore;
 use crate::server::{Answer, Incarnation};
 
 const SECOND: u64 = 1_000_000_000;
@@ -204,7 +204,8 @@ impl Program for Deployment {
         self.ledger.lock().has_failed()
     }
 
-    fn on_answer(&mut self, answer: &Answer, store: &mut Store, at: ServerTime) -> bool {
+    fn on_answer(&mut self, answer: &Answer, store: &mut ReplicatedStore, at: ServerTime) -> bool {
+        let store = store.edit();
         if let Answer::Leased(answer) = answer
             && let partitions::Answer::Occupied { terms, .. } = **answer
         {

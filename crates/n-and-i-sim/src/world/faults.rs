@@ -123,7 +123,7 @@ impl<P: Program> World<P> {
             }
             Fault::RestartEmpty => self.servers[server].restart_empty(),
             Fault::Rollback => {
-                let writes = self.random.index(self.servers[server].snapshots().max(1)) + 1;
+                let writes = self.random.index(self.servers[server].store.writes().max(1)) + 1;
                 self.servers[server].roll_back(self.now, writes);
             }
             Fault::ClockStep => {
@@ -137,14 +137,16 @@ impl<P: Program> World<P> {
             }
             // A lease table has no counters. Lose the whole table instead.
             Fault::LoseOpen | Fault::LoseClosed if self.scenario.leased().is_some() => {
-                self.servers[server].store().lose_guard();
+                self.servers[server].store.edit().lose_guard();
             }
-            Fault::LoseOpen => self.servers[server].store().lose_counter(open),
-            Fault::LoseClosed => self.servers[server].store().lose_counter(open.saturating_sub(1)),
+            Fault::LoseOpen => self.servers[server].store.edit().lose_counter(open),
+            Fault::LoseClosed => {
+                self.servers[server].store.edit().lose_counter(open.saturating_sub(1))
+            }
             Fault::LoseGuard if self.random.chance(0.3) => {
-                self.servers[server].store().lose_hand_offs();
+                self.servers[server].store.edit().lose_hand_offs();
             }
-            Fault::LoseGuard => self.servers[server].store().lose_guard(),
+            Fault::LoseGuard => self.servers[server].store.edit().lose_guard(),
             Fault::Flush => self.servers[server].flush(),
             _ => {}
         }
@@ -241,10 +243,8 @@ impl<P: Program> World<P> {
         }
         // The clock leap matters only to a worker that has a lease. The world cannot see the lease
         // of an unobserved process, so it assumes one.
-        let owns = |world: &Self| {
-            !P::Process::IS_OBSERVED
-                || world.claims.live(world.now).any(|claim| claim.worker == number)
-        };
+        let owns =
+            |world: &Self| !P::Process::IS_OBSERVED || world.claims.of(number, world.now).is_some();
         if self.ambush.leap_and_join && !failed && owns(self) {
             self.ambush.leap_and_join = false;
             let leap = self.span(0.1, 2.5) / 1_000;

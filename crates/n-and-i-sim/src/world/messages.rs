@@ -105,7 +105,7 @@ impl<P: Program> World<P> {
 
     fn interfere(&mut self, from: Incarnation, server: usize, answer: &Answer) {
         let at = self.servers[server].time(self.now);
-        let crashes = self.program.on_answer(answer, self.servers[server].store(), at);
+        let crashes = self.program.on_answer(answer, &mut self.servers[server].store, at);
         let worker = &self.workers[from.worker];
         if crashes && worker.who == from && worker.is_alive() && !worker.visits {
             self.crash_and_replace(from.worker);

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use n_and_i::partitions::{ViewReply, ViewRequest};
 use n_and_i::placement::{Move, Summary};
-use n_and_i::store::Store;
 use n_and_i::{Config, Partitions, discover};
 use n_and_i_core::{ServerTime, Timing, WorkerId};
 
@@ -16,6 +15,7 @@ use crate::clock::WorkerClock;
 use crate::process::{Process, Program, Replica, Step};
 use crate::random::Random;
 use crate::rehearsal::{Actor, SimulatedRegistry, Time, TrueTime};
+use crate::replication::ReplicatedStore;
 use crate::server::{Answer, Incarnation};
 
 const SECOND: u64 = 1_000_000_000;
@@ -165,9 +165,9 @@ impl Program for Operator {
         self.site.lock().advance(now / SECOND);
     }
 
-    fn on_answer(&mut self, answer: &Answer, store: &mut Store, at: ServerTime) -> bool {
+    fn on_answer(&mut self, answer: &Answer, store: &mut ReplicatedStore, at: ServerTime) -> bool {
         if let Answer::Viewed(ViewReply::Accepted { .. }) = answer
-            && let ViewReply::View(view) = store.view(at, &ViewRequest::Read)
+            && let ViewReply::View(view) = store.edit().view(at, &ViewRequest::Read)
             && !view.plan.text.contains("taken")
         {
             self.record_plan(&Summary::of(&view));

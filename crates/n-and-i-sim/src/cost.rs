@@ -1,0 +1,47 @@
+//! Tests that a simulation's cost grows in proportion to its workers. They count the steps that
+//! could make it quadratic.
+
+use std::cell::Cell;
+use std::thread::LocalKey;
+
+use crate::{Faults, Scenario};
+
+type Counter = LocalKey<Cell<u64>>;
+
+thread_local! {
+    /// Copies of the whole store, each of which takes time in proportion to the group.
+    pub(crate) static STORE_COPIES: Cell<u64> = const { Cell::new(0) };
+    /// Comparisons of a new claim with another claim, or with a bound on several.
+    pub(crate) static COMPARISONS: Cell<u64> = const { Cell::new(0) };
+}
+
+const SEED: u64 = 1;
+
+pub(crate) fn count(counter: &'static Counter) {
+    counter.set(counter.get() + 1);
+}
+
+/// Returns the count of a run with one storm.
+fn measure(counter: &'static Counter, scenario: Scenario) -> u64 {
+    counter.set(0);
+    let outcome = scenario.with_intervals(52).allow_unsettled().run(SEED);
+    assert_eq!(outcome.violation, None, "seed {SEED}");
+    counter.get()
+}
+
+#[test]
+fn ten_times_the_workers_need_about_as_many_copies_of_the_store() {
+    let [small, large] = [10, 100].map(|workers| {
+        measure(&STORE_COPIES, Scenario::new(workers, Faults::all()).with_partitions(251))
+    });
+    assert!(small > 0 && large <= 3 * small, "seed {SEED}: {small} and {large} copies");
+}
+
+#[test]
+fn each_worker_with_a_pair_needs_a_few_comparisons_in_a_group_of_any_size() {
+    for workers in [50, 500] {
+        let comparisons = measure(&COMPARISONS, Scenario::new(workers, Faults::all()));
+        let budget = 20 * u64::try_from(workers).unwrap();
+        assert!((1..=budget).contains(&comparisons), "seed {SEED}: {comparisons} for {workers}");
+    }
+}
