@@ -49,7 +49,7 @@ fn run(task: Task) -> io::Result<ExitCode> {
         Task::Inspect(inspection) => on_runtime(inspect::run(*inspection)),
         Task::List(listing) => on_runtime(inspect::list(*listing)),
         Task::Replay(replay) => replay::run(&replay),
-        Task::Simulate(simulation) => simulate::run(&simulation),
+        Task::Simulate(simulation) => simulate::run(*simulation),
     }
 }
 

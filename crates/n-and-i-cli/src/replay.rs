@@ -1,12 +1,12 @@
 //! `simulate --load`: recorded load, replayed through the planner.
 
+mod file;
 mod number;
 mod score;
 mod shape;
 mod totals;
 mod trace;
 
-use std::fs;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -18,7 +18,8 @@ use crate::escape;
 use crate::output::ignore_closed_pipe;
 use crate::replay::score::Score;
 use crate::replay::trace::Trace;
-use crate::simulate::{Fields, rounded, table};
+use crate::simulate::table::Table;
+use crate::simulate::{Fields, rounded};
 
 /// How many of a run's fields are settings.
 const SETTINGS: usize = 6;
@@ -36,7 +37,7 @@ pub(crate) struct Replay {
 /// Replays the file for each combination of the options. Exits with 2 if the file is unreadable or
 /// invalid.
 pub(crate) fn run(replay: &Replay) -> io::Result<ExitCode> {
-    let bytes = fs::read(&replay.file).map_err(|error| error.to_string());
+    let bytes = file::read(&replay.file).map_err(|error| error.to_string());
     let mut trace = match bytes.and_then(|bytes| Trace::parse(&bytes)) {
         Ok(trace) => trace,
         Err(problem) => {
@@ -50,22 +51,23 @@ pub(crate) fn run(replay: &Replay) -> io::Result<ExitCode> {
         let message = escape::line(format!("{}: {warning}", replay.file.display()));
         ignore_closed_pipe(writeln!(io::stderr(), "n-and-i: warning: {message}"))?;
     }
-    let mut rows = Vec::new();
+    let mut output = io::stdout().lock();
+    let mut table = Table::new(SETTINGS);
     for &partitions in &replay.partitions {
         for &workers in &replay.workers {
             for &seed in &replay.seeds {
-                rows.push(run_once(&trace, workers, partitions, seed)?);
+                let fields = run_once(&trace, workers, partitions, seed)?;
+                if replay.json {
+                    serde_json::Serializer::new(&mut output).collect_map(fields)?;
+                    writeln!(output)?;
+                } else {
+                    table.push(&fields);
+                }
             }
         }
     }
-    let mut output = io::stdout().lock();
-    if replay.json {
-        for fields in rows {
-            serde_json::Serializer::new(&mut output).collect_map(fields)?;
-            writeln!(output)?;
-        }
-    } else {
-        writeln!(output, "{}", table(&rows, SETTINGS))?;
+    if !replay.json {
+        table.write(output)?;
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -1,5 +1,8 @@
 //! Groups under faults in virtual time: a table of all runs, or a JSON object for each.
 
+pub(crate) mod table;
+
+use std::fmt;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
@@ -8,13 +11,19 @@ use serde::Serializer;
 use serde_json::{Value, json};
 
 use crate::output::ignore_closed_pipe;
+use crate::simulate::table::Table;
 
 /// The validated options of `simulate`.
-#[derive(Debug)]
 pub(crate) struct Simulation {
-    /// At least one.
-    pub(crate) runs: Vec<Run>,
+    /// At least one. They are generated on demand, because there may be millions.
+    pub(crate) runs: Box<dyn Iterator<Item = Run>>,
     pub(crate) json: bool,
+}
+
+impl fmt::Debug for Simulation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Simulation").field("json", &self.json).finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug)]
@@ -28,12 +37,14 @@ pub(crate) struct Run {
 pub(crate) type Fields = Vec<(&'static str, Value)>;
 
 /// Runs the simulation. Exits with 1 if any run had a violation.
-pub(crate) fn run(simulation: &Simulation) -> io::Result<ExitCode> {
+pub(crate) fn run(simulation: Simulation) -> io::Result<ExitCode> {
     let mut output = io::stdout().lock();
-    let mut rows = Vec::new();
+    let mut table = None;
+    let mut runs = 0_usize;
     let mut broken = 0;
-    for run in &simulation.runs {
+    for run in simulation.runs {
         let outcome = run.scenario.run(run.seed);
+        runs += 1;
         broken += usize::from(outcome.violation.is_some());
         let fields: Fields = run.settings.iter().cloned().chain(figures(&outcome)).collect();
         if simulation.json {
@@ -42,15 +53,13 @@ pub(crate) fn run(simulation: &Simulation) -> io::Result<ExitCode> {
             line.push(b'\n');
             ignore_closed_pipe(output.write_all(&line))?;
         } else {
-            rows.push(fields);
+            table.get_or_insert_with(|| Table::new(run.settings.len())).push(&fields);
         }
     }
-    if !simulation.json {
-        let table = table(&rows, simulation.runs[0].settings.len());
-        ignore_closed_pipe(writeln!(output, "{table}"))?;
+    if let Some(table) = table {
+        ignore_closed_pipe(table.write(&mut output))?;
     }
     if broken > 0 {
-        let runs = simulation.runs.len();
         let alarm = format!("{broken} of {runs} runs broke the promise: see violation");
         ignore_closed_pipe(writeln!(io::stderr(), "n-and-i: {alarm}"))?;
         return Ok(ExitCode::FAILURE);
@@ -89,41 +98,4 @@ pub(crate) fn rounded(value: impl Into<Option<f64>>) -> Value {
 #[expect(clippy::cast_precision_loss, reason = "rounded when it is shown")]
 pub(crate) fn to_f64(count: u64) -> f64 {
     count as f64
-}
-
-/// Formats the common settings on one line, then one row per run. The first `settings` fields of a
-/// row are settings, and the rest are results.
-pub(crate) fn table(rows: &[Fields], settings: usize) -> String {
-    let mut common = Vec::new();
-    let mut columns = Vec::new();
-    for (place, (name, _)) in rows[0].iter().enumerate() {
-        let cells: Vec<_> = rows.iter().map(|fields| cell(&fields[place].1)).collect();
-        if cells.iter().all(|cell| cell == NONE) {
-            continue;
-        }
-        if place < settings && cells.iter().all(|cell| *cell == cells[0]) {
-            common.push(format!("{name} {}", cells[0]));
-            continue;
-        }
-        let column = std::iter::once((*name).to_owned()).chain(cells);
-        let width = column.clone().map(|cell| cell.len()).max().unwrap_or(0);
-        columns.push(column.map(|cell| format!("{cell:width$}")).collect::<Vec<_>>());
-    }
-    let mut lines = vec![common.join(", "), String::new()];
-    for row in 0..=rows.len() {
-        let cells: Vec<_> = columns.iter().map(|column| column[row].as_str()).collect();
-        lines.push(cells.join("  ").trim_end().to_owned());
-    }
-    lines.join("\n")
-}
-
-/// The placeholder for a missing or non-scalar value.
-const NONE: &str = "-";
-
-fn cell(value: &Value) -> String {
-    match value {
-        Value::Number(number) => number.to_string(),
-        Value::String(text) => text.clone(),
-        _ => NONE.to_owned(),
-    }
 }

@@ -20,6 +20,8 @@ use crate::simulate::{Run, Simulation};
 /// The limit on simulated time, summed over all workers, that keeps the counters from overflowing.
 const MOST_YEARS: f64 = 100.0;
 const YEAR: f64 = 365.25 * 24.0 * 60.0 * 60.0;
+/// The limit on combinations of values. Even the shortest runs would take hours to reach it.
+const MOST_RUNS: usize = 1_000_000_000;
 /// The maximum lifetime of a worker added by a fault, in intervals.
 const STAY: f64 = 24.0;
 /// How many intervals a group has to settle before its first planned change.
@@ -34,7 +36,7 @@ const SCENARIOS: &[Option<Plan>] =
 ///
 /// Runs the library's own workers against a model of Redis, in virtual time. Most options take
 /// several values, as in --gap 0.1,0.2,0.3. Each combination of values is one run and one row of
-/// the table. The same seed gives the same run.
+/// the table, up to 1000000000. The same seed gives the same run.
 #[derive(Debug, Args)]
 #[command(after_long_help = help::text())]
 pub(super) struct SimulateArguments {
@@ -85,7 +87,8 @@ pub(super) struct SimulateArguments {
     ///
     /// The file has a header, a row per key, and a column per minute after the key. Reports the
     /// busiest worker's load over the mean, and the moves per hour. --partitions defaults to 251,
-    /// and each --seed hashes the keys anew.
+    /// and each --seed hashes the keys anew. Reading the file takes about ten times its size in
+    /// memory, and a file of more than 2 GiB is refused.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["intervals", "interval", "gap", "delay", "scenario", "every", "lead", "faults"])]
     pub(super) load: Option<PathBuf>,
     /// Random seed
@@ -113,15 +116,47 @@ struct Settings {
 
 impl SimulateArguments {
     pub(super) fn check(self) -> Result<Simulation, clap::Error> {
-        let mut runs = Vec::new();
-        while let Some(settings) = self.combination(runs.len()) {
-            let run = settings.run().map_err(|message| usage_error("simulate", &message))?;
-            runs.push(run);
+        let count = self.count_runs()?;
+        // Report a wrong combination before the first run. The seed varies fastest and cannot be
+        // wrong, so one seed is enough.
+        for number in (0..count).step_by(self.seed.len()) {
+            if let Some(Err(message)) = self.combination(number).map(|values| values.scenario()) {
+                return Err(usage_error("simulate", &message));
+            }
         }
-        Ok(Simulation { runs, json: self.json })
+        let json = self.json;
+        let runs = (0..count)
+            .filter_map(move |number| self.combination(number))
+            .map(|settings| settings.run().expect("every combination has been checked"));
+        Ok(Simulation { runs: Box::new(runs), json })
+    }
+
+    /// Returns the number of combinations, or an error if there are too many.
+    fn count_runs(&self) -> Result<usize, clap::Error> {
+        let lengths = [
+            self.seed.len(),
+            self.every.len(),
+            self.lead.len(),
+            self.gap.len(),
+            self.delay.len(),
+            self.interval.len(),
+            self.workers.len(),
+            self.partitions.len(),
+            self.faults.len(),
+            self.scenario.len(),
+        ];
+        // An option without values has one default.
+        let count = lengths.into_iter().map(|length| length.max(1)).fold(1, usize::saturating_mul);
+        if count > MOST_RUNS {
+            let message =
+                format!("the lists make too many combinations, must be at most {MOST_RUNS}");
+            return Err(usage_error("simulate", &message));
+        }
+        Ok(count)
     }
 
     pub(super) fn check_replay(self) -> Result<Replay, clap::Error> {
+        self.count_runs()?;
         let workers: Vec<u32> = self.workers.into_iter().map(u32::from).collect();
         let or_default =
             |count: i32| if count == 0 { REPLAY_PARTITIONS } else { count.unsigned_abs() };

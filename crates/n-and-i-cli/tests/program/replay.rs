@@ -54,6 +54,17 @@ fn a_minute_is_scored_before_the_planner_sees_it() {
     }
 }
 
+// On Unix, a file that is only extended is sparse, and takes no space.
+#[cfg(unix)]
+#[test]
+fn a_file_of_more_than_2_gib_is_refused() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    file.as_file().set_len((2 << 30) + 1).unwrap();
+    let output = program(&["simulate", "--load"]).arg(file.path()).output().unwrap();
+    assert_eq!(output.status.code(), Some(2), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("at most 2 GiB"), "{output:?}");
+}
+
 #[test]
 fn files_from_spreadsheets_give_the_same_result() {
     let plain = "key,1,2\na,0,1500\nb,2,499.5\nc,1,0.5\n";

@@ -77,6 +77,21 @@ fn several_values_are_runs_in_all_combinations() {
 }
 
 #[test]
+fn combinations_are_generated_on_demand_up_to_a_limit() {
+    let list = |last: u32| (1..=last).map(|value| value.to_string()).collect::<Vec<_>>().join(",");
+    let thousands = list(5_000);
+    let many =
+        ["simulate", "--json", "--intervals=10", "--seed", &thousands, "--workers", &list(2_000)];
+    let program = Program::start(&many);
+    assert_eq!(json(&program.wait_for(r#""seed":2,"#))["workers"], 1);
+    drop(program);
+
+    let (code, lines, message) = run(&[&many, &["--partitions", &list(101)]]);
+    assert_eq!((code, lines.len()), (Some(2), 0), "{message}");
+    assert!(message.contains("combinations, must be at most 1000000000"), "{message}");
+}
+
+#[test]
 fn every_setting_is_in_the_object() {
     let options = [
         "--gap=0.2",
