@@ -14,7 +14,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use n_and_i::{Config, Lease, MemoryRegistry, Registry};
+use n_and_i::{Config, Lease, MemoryRegistry, Partitions, Registry};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_tokio::Tokio;
 use tokio::sync::oneshot;
@@ -35,6 +35,10 @@ const WORK: Duration = Duration::from_millis(60);
 const PAUSE: Duration = Duration::from_millis(10);
 /// The maximum number of concurrent workers.
 const WORKERS: u32 = 5;
+/// The script waits until four workers own something at once.
+pub(crate) const MIN_PARTITIONS: i32 = 4;
+/// The greatest partition count at which a group spaces each worker's partitions evenly.
+const MAX_SPREAD_PARTITIONS: i32 = 4_096;
 /// The redraw interval.
 const FRAME: Duration = Duration::from_millis(100);
 
@@ -103,8 +107,15 @@ async fn share<R: Registry>(
         return play(&config, |lease, task| lease.owns(task as u64), connect).await;
     };
     let config = config.with_partitions(count).map_err(io::Error::other)?;
-    let owns = move |lease: &Lease<_>, task: usize| {
-        i32::try_from(task).is_ok_and(|task| lease.owns_partition(task % count))
+    let owns = move |lease: &Lease<Partitions>, task: usize| {
+        if count > MAX_SPREAD_PARTITIONS {
+            // Each worker has a contiguous run of a thousand partitions or more, and the demo has
+            // only a few hundred tasks. By remainder, one worker would get them all, and the script
+            // would wait in vain for B to start a task.
+            lease.owns_key(task.to_string())
+        } else {
+            i32::try_from(task).is_ok_and(|task| lease.owns_partition(task % count))
+        }
     };
     play(&config, owns, connect).await
 }
@@ -141,7 +152,11 @@ async fn play<R: Registry, S: 'static>(
     };
     let end = board.snapshot();
     ignore_closed_pipe(view.close(&end))?;
-    Ok(if outcome.is_err() || end.done_twice() > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    if outcome.is_err() {
+        let reason = format!("the workers have not shared the tasks after {LIMIT:?}");
+        return Err(io::Error::other(reason));
+    }
+    Ok(if end.done_twice() > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
 /// Runs the scripted joins, replacement and crash. `start` starts a worker.

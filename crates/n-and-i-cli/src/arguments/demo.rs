@@ -6,7 +6,7 @@ use crate::arguments::{
     POSTGRES_URL, SharingArguments, check_sharing, from_environment, usage_error,
 };
 use crate::connection::{self, Database, Store};
-use crate::demo::{Demo, Script};
+use crate::demo::{Demo, MIN_PARTITIONS, Script};
 
 /// Run a 15-second demo in which workers share tasks, scale up and recover from a crash
 ///
@@ -62,6 +62,12 @@ impl DemoArguments {
         }
         let partitions = self.sharing.partitions;
         check_sharing("demo", store.as_ref(), partitions, "--partitions 12")?;
+        if partitions.is_some_and(|count| count < MIN_PARTITIONS) {
+            let message = format!(
+                "the demo needs at least {MIN_PARTITIONS} partitions, one for each worker: write --partitions 12"
+            );
+            return Err(usage_error("demo", &message));
+        }
         Ok(Demo { store, script: Script::Membership { partitions } })
     }
 }

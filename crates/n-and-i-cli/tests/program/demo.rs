@@ -115,6 +115,30 @@ fn a_task_that_was_done_twice_is_a_failure() {
 }
 
 #[test]
+fn each_worker_gets_early_tasks_though_partitions_are_contiguous() {
+    for partitions in ["4097", "65536"] {
+        let program = Program::start(&["demo", "--partitions", partitions]);
+        for worker in ["A", "B", "C"] {
+            let preview = format!("{worker} owns tasks ");
+            let first_task = |line: &String| -> Option<u32> {
+                line.split_once(&preview)?.1.split(',').next()?.parse().ok()
+            };
+            eventually("the worker owns one of the first tasks", || {
+                program.stdout().iter().filter_map(first_task).find(|&task| task < 100)
+            });
+        }
+    }
+}
+
+#[test]
+fn fewer_partitions_than_workers_are_refused() {
+    let mut program = Program::start(&["demo", "--partitions", "3"]);
+    assert_eq!(program.end().code(), Some(2));
+    let errors = program.stderr().join("\n");
+    assert!(errors.contains("at least 4 partitions"), "{errors}");
+}
+
+#[test]
 fn a_redis_that_cannot_be_reached_is_a_failure_at_once() {
     let closed = Port::claim();
     let url = format!("redis://127.0.0.1:{}", closed.number());
