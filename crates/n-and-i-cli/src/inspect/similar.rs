@@ -1,7 +1,10 @@
 //! Groups that the user may have meant.
 
+mod jaro_winkler;
+
 use n_and_i::Group;
 
+use self::jaro_winkler::jaro_winkler;
 use crate::inspect::name::GroupName;
 
 /// Keeps the list short.
@@ -11,9 +14,11 @@ const MIN_SIMILARITY: f64 = 0.85;
 
 /// Returns the closest matches among `tags`, which look like `prod:{feeds}`.
 pub(super) fn similar(wanted: &Group, tags: &[String]) -> Vec<GroupName> {
+    let wanted_name: Vec<char> = wanted.name().chars().collect();
     let others = tags.iter().filter_map(|tag| {
         let other = GroupName::of_tag(tag)?;
-        let likeness = strsim::jaro_winkler(wanted.name(), &other.group);
+        let other_name: Vec<char> = other.group.chars().collect();
+        let likeness = jaro_winkler(&wanted_name, &other_name);
         let is_itself = other.prefix == wanted.prefix() && other.group == wanted.name();
         if likeness >= MIN_SIMILARITY && !is_itself { Some((likeness, other)) } else { None }
     });
