@@ -90,7 +90,8 @@ impl Source {
         report
     }
 
-    /// Returns the tags of the groups of every prefix.
+    /// Returns the tags of the groups of every prefix, and prepares for a snapshot of each: from
+    /// now on, the snapshots share those checks whose cost grows with the whole store.
     pub(super) async fn all_tags(&mut self) -> Result<Vec<String>, Finding> {
         match self {
             Self::Redis(redis) => redis.all_tags().await.map_err(|mut finding| {

@@ -37,11 +37,15 @@ impl GroupList {
     pub(super) async fn read(store: Store, prefix: &str) -> Result<Self, Finding> {
         let mut source = Source::new(store);
         let tags = source.all_tags().await?;
-        let names = tags.iter().filter_map(|tag| GroupName::of_tag(tag));
-        let names: BTreeSet<_> =
-            names.filter(|name| prefix.is_empty() || name.prefix == prefix).collect();
+        let mut seen = BTreeSet::new();
         let mut groups = Vec::new();
-        for name in names {
+        // Keep the order of the tags, so that a cluster's primaries are read one after the other.
+        // In the order of the names, most groups would need a new connection.
+        for name in tags.iter().filter_map(|tag| GroupName::of_tag(tag)) {
+            let is_selected = prefix.is_empty() || name.prefix == prefix;
+            if !is_selected || !seen.insert(name.clone()) {
+                continue;
+            }
             // Another program's key may resemble a group's.
             let Ok(config) = trial_config(&name.prefix, &name.group) else { continue };
             let report = source.snapshot(&mut Analyzer::new(config, None)).await;
@@ -49,6 +53,7 @@ impl GroupList {
                 groups.push(Entry::new(name, report));
             }
         }
+        groups.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(Self { groups })
     }
 

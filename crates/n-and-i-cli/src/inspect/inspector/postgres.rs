@@ -34,11 +34,35 @@ pub(in crate::inspect) struct PostgresSource {
     database: Database,
     connection: Option<PgConnection>,
     locks: Locks,
+    trial: Trial,
+}
+
+/// When snapshots send the trial request.
+///
+/// The request starts a scratch group, and so reads the rows of all groups to delete the expired
+/// ones. Its result is the same for every group, so `--list` must not repeat it for each.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Trial {
+    PerSnapshot,
+    UntilPassed,
+    Passed,
+}
+
+impl Trial {
+    async fn run(&mut self, connection: &mut PgConnection) -> Result<(), ConnectError> {
+        if *self != Self::Passed {
+            PostgresRegistry::check(connection).await?;
+        }
+        if *self == Self::UntilPassed {
+            *self = Self::Passed;
+        }
+        Ok(())
+    }
 }
 
 impl PostgresSource {
     pub(super) fn new(database: Database) -> Self {
-        Self { database, connection: None, locks: Locks::default() }
+        Self { database, connection: None, locks: Locks::default(), trial: Trial::PerSnapshot }
     }
 
     pub(super) async fn snapshot(&mut self, analyzer: &mut Analyzer, report: &mut Report) {
@@ -83,7 +107,8 @@ impl PostgresSource {
                 "use the address of the primary",
             ));
         } else {
-            examine_primary(&mut connection, &mut self.locks, analyzer, report).await?;
+            examine_primary(&mut connection, &mut self.locks, &mut self.trial, analyzer, report)
+                .await?;
         }
         self.connection = Some(connection);
         Ok(())
@@ -97,6 +122,7 @@ impl PostgresSource {
 
     /// Connects, and returns the tags of the groups that may be active.
     pub(super) async fn all_tags(&mut self) -> Result<Vec<String>, Finding> {
+        self.trial = Trial::UntilPassed;
         let connection = self.database.connect().await.map_err(|error| self.unanswered(&error))?;
         match in_time(tags(self.connection.insert(connection), WITH_WORKERS)).await {
             Err(error) if is_missing(&error) => Ok(Vec::new()),
@@ -138,6 +164,7 @@ impl PostgresSource {
 async fn examine_primary(
     connection: &mut PgConnection,
     locks: &mut Locks,
+    trial: &mut Trial,
     analyzer: &mut Analyzer,
     report: &mut Report,
 ) -> Result<(), Error> {
@@ -156,7 +183,7 @@ async fn examine_primary(
         report.state.take_if(|state| *state == State::Absent);
         return Ok(());
     }
-    let refusal = match PostgresRegistry::check(connection).await {
+    let refusal = match trial.run(connection).await {
         // An error without a SQLSTATE is no refusal by the server: the connection was lost.
         Err(ConnectError::Refused { source, .. }) if code(&source).is_empty() => {
             return Err(source);
@@ -284,5 +311,7 @@ fn literal(group: &Group) -> String {
             let _ = write!(text, "{byte:02x}");
             text
         });
-    format!("convert_from(decode('{hexadecimal}', 'hex'), 'UTF8')")
+    // `convert_from` takes the collation "C" from the type of its second argument. An index serves
+    // only comparisons in its own collation, so each query would read the rows of all groups.
+    format!(r#"(convert_from(decode('{hexadecimal}', 'hex'), 'UTF8') COLLATE "default")"#)
 }

@@ -14,6 +14,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{ErrorKind, FromRedisValue, InfoDict, RedisError};
 use redis::{RedisResult, ServerErrorKind, cmd};
 
+use self::foreign::CounterScan;
 use self::replication::SentinelCache;
 use self::table::Table;
 use super::server;
@@ -39,6 +40,7 @@ pub(in crate::inspect) struct RedisSource {
     trial: Option<Trial>,
     sentinels: SentinelCache,
     silence: Silence,
+    counter_scan: CounterScan,
 }
 
 /// The return value of `redis.lua`, which documents the fields.
@@ -62,6 +64,7 @@ impl RedisSource {
             trial: None,
             sentinels: SentinelCache::default(),
             silence: Silence::default(),
+            counter_scan: CounterScan::PerSnapshot,
         }
     }
 
@@ -86,12 +89,15 @@ impl RedisSource {
         scan(connection, BOUNDED_SCAN).await.unwrap_or_default()
     }
 
-    /// Connects, and returns the tags of all groups, from every primary of a cluster.
+    /// Connects, and returns the tags of all groups. In a cluster, they are ordered by primary.
     pub(super) async fn all_tags(&mut self) -> Result<Vec<String>, Finding> {
+        self.counter_scan = CounterScan::Shared(None);
         let opened = self.locator.connect_to_primaries(&redis_timeouts()).await;
         let mut tags = Vec::new();
         for primary in opened.map_err(|error| self.unreachable(&error.into()))? {
-            tags.extend(self.tags_on(primary).await?);
+            let mut found = self.tags_on(primary).await?;
+            found.sort_unstable();
+            tags.extend(found);
         }
         Ok(tags)
     }
@@ -109,9 +115,11 @@ impl RedisSource {
     async fn fetch(&mut self, analyzer: &mut Analyzer, report: &mut Report) -> Result<(), Failure> {
         let key = scripts::guard_key(analyzer.config.group());
         // An error drops the connection, so the next snapshot reconnects.
-        let mut connection = match self.connection.take() {
-            Some(connection) => connection,
-            None => self.locator.connect(Some(&key), &redis_timeouts()).await?,
+        let mut connection = if let Some(connection) = self.connection.take() {
+            connection
+        } else {
+            self.counter_scan.reset();
+            self.locator.connect(Some(&key), &redis_timeouts()).await?
         };
         let notes = &mut report.unchecked;
         // Ask the sentinels first, so that the snapshot does not age while one of them is slow.
@@ -138,7 +146,9 @@ impl RedisSource {
             && report.state != Some(State::Absent)
         {
             let group = analyzer.config.group();
-            report.findings.extend(foreign::find(&mut connection, group, terms, now_millis).await?);
+            let scan = &mut self.counter_scan;
+            let finding = foreign::find(&mut connection, scan, group, terms, now_millis).await?;
+            report.findings.extend(finding);
         }
         let protocol = match analyzer.partitions.or(terms.and_then(Terms::partitions)) {
             Some(_) => Protocol::Partitions,

@@ -1,8 +1,13 @@
 //! `inspect --list`.
 
-use n_and_i::partitions::Says;
-use n_and_i_test_support::{RedisServer, eventually};
+use std::time::Duration;
+
+use n_and_i::partitions::{Answer, Request, Says};
+use n_and_i::scripts::{Call, parse_lease};
+use n_and_i::{Config, WorkerId};
+use n_and_i_test_support::{RedisCluster, RedisServer, eventually};
 use serde_json::json;
+use sqlx::{Connection, PgConnection};
 
 use super::scripted::{Store, Worker};
 use super::worker;
@@ -46,6 +51,128 @@ fn pairs_are_found_among_many_keys_and_a_refusal_is_no_empty_list() {
     server.command::<String>(&["ACL", "SETUSER", "default", "-scan"]);
     let (code, text) = list(&server.url(), &[]);
     assert!(code == 1 && text.ends_with("+scan"), "{text}");
+}
+
+/// Lists the groups, and checks that all `groups` appear in order.
+fn list_all(url: &str, groups: usize) {
+    let (code, text) = list(url, &[]);
+    let names: Vec<_> = text.lines().map(|line| line.split([',', ':']).next()).collect();
+    assert!(code == 0 && names.len() == groups && names.is_sorted(), "{text}");
+}
+
+#[test]
+fn more_groups_take_no_more_scans_even_if_their_tables_are_unreadable() {
+    let store = Store::Redis(RedisServer::start());
+    let Store::Redis(server) = &store else { unreachable!() };
+    server.command::<()>(&["EVAL", "for n = 1, 40000 do redis.call('SET', n, '') end", "0"]);
+    let assert_one_walk = |groups| {
+        let before = server.calls("scan");
+        list_all(&store.url(), groups);
+        let scans = server.calls("scan") - before;
+        // A call returns 1,000 keys. The search for foreign counters adds 20 calls.
+        assert!(scans <= 41 + 20, "{scans} calls for {groups} groups");
+    };
+    for numbers in [0..2, 2..20] {
+        for number in numbers.clone() {
+            Worker::sole_owner(&store, "", &format!("g{number}"));
+        }
+        assert_one_walk(numbers.end);
+    }
+    server.command::<()>(&["ACL", "SETUSER", "default", "-hmget"]);
+    assert_one_walk(20);
+}
+
+#[test]
+fn an_unreadable_group_is_listed_with_its_own_foreign_counter() {
+    let store = Store::Redis(RedisServer::start());
+    let Store::Redis(server) = &store else { unreachable!() };
+    for name in ["a", "b", "c"] {
+        Worker::sole_owner(&store, "", name);
+    }
+    let minute = server.now().as_secs() / 60;
+    server.command::<u64>(&["INCR", &format!("{{b}}:{minute}")]);
+    server.command::<()>(&["ACL", "SETUSER", "default", "-hmget"]);
+    let (_, text) = list(&store.url(), &[]);
+    let is_shared: Vec<_> = text.lines().map(|line| line.contains("both own every task")).collect();
+    assert_eq!(is_shared, [false, true, false], "{text}");
+}
+
+/// Starts a group of one worker on a cluster's node.
+fn start_group(node: &RedisServer, name: &str) {
+    let config = Config::new(name, Duration::from_hours(1)).unwrap().with_partitions(4).unwrap();
+    let send = |request: &Request| {
+        let call = Call::lease(config.group(), request);
+        let mut words = vec!["EVAL", call.script.text, "1", &call.key];
+        words.extend(call.arguments.iter().map(String::as_str));
+        parse_lease(&node.command::<String>(&words)).unwrap()
+    };
+    let mut request = Request::new(WorkerId::from_u128(1), Says::Stays);
+    let Answer::NewEra { era, .. } = send(&request) else { panic!("{name} exists already") };
+    request.era = Some(era);
+    request.number += 1;
+    send(&request);
+}
+
+#[test]
+fn more_groups_take_no_more_scans_or_connections_in_a_cluster() {
+    let cluster = RedisCluster::start();
+    let connections = || -> u64 {
+        let received = |number| {
+            let info: redis::InfoDict = cluster.node(number).command(&["INFO", "stats"]);
+            info.get::<u64>("total_connections_received").unwrap()
+        };
+        (0..3).map(received).sum()
+    };
+    let [few, many] = [0..3, 3..30].map(|numbers| {
+        for number in numbers.clone() {
+            // Neighbours in the list are on different primaries.
+            let name = cluster.name_served_by(number % 3, &format!("g{number:02}"));
+            start_group(cluster.node(number % 3), &name);
+        }
+        let scans_before = cluster.calls("scan");
+        let connections_before = connections();
+        list_all(&cluster.node(0).url(), numbers.end);
+        let opened = connections() - connections_before;
+        (cluster.calls("scan") - scans_before, opened)
+    });
+    assert_eq!(few, many, "scans and connections");
+}
+
+/// Returns how many rows and index entries the database's sessions have read, once they have ended.
+fn rows_read(database: &Database) -> i64 {
+    // A session reports its statistics at the latest when it ends.
+    const OTHERS: &str = "SELECT count(*) FROM pg_stat_activity
+        WHERE datname = current_database() AND backend_type = 'client backend' AND pid <> pg_backend_pid()";
+    const READ: &str = "SELECT ((SELECT sum(seq_tup_read) FROM pg_stat_user_tables)
+        + (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes))::bigint";
+    let mut connection = database.runtime.block_on(PgConnection::connect(&database.url())).unwrap();
+    let mut fetch = |query: &'static str| -> i64 {
+        database.runtime.block_on(sqlx::query_scalar(query).fetch_one(&mut connection)).unwrap()
+    };
+    eventually("the other sessions end", || (fetch(OTHERS) == 0).then_some(()));
+    fetch(READ)
+}
+
+#[test]
+fn ten_times_the_groups_read_ten_times_the_rows_in_postgresql() {
+    let [few, many] = [5, 50].map(|groups| {
+        let database = Database::new();
+        database.execute(n_and_i_postgres::PostgresRegistry::SCHEMA);
+        // The planner would not use an index for tables as small as these.
+        database.execute(&format!("ALTER DATABASE {} SET enable_seqscan = off", database.name()));
+        let requests = format!(
+            "SELECT n_and_i.renew_1(tag, 3600000, 4, gen_random_uuid(), 1,
+                (SELECT era FROM n_and_i.groups_1 WHERE name = tag), 0, 1)
+            FROM generate_series(1, {groups}) AS number, concat('{{', number, '}}') AS tag"
+        );
+        // The first request starts a group, and the second joins it.
+        database.execute(&requests);
+        database.execute(&requests);
+        let before = rows_read(&database);
+        list_all(&database.url(), groups);
+        rows_read(&database) - before
+    });
+    assert!(few > 0 && many <= 11 * few, "{few} and {many} rows");
 }
 
 #[test]

@@ -18,15 +18,15 @@ use crate::inspect::finding::Finding;
 /// pairs to partitions, which takes two silent intervals.
 pub(super) async fn find(
     connection: &mut MultiplexedConnection,
+    scan: &mut CounterScan,
     group: &Group,
     terms: Terms,
     now_millis: u64,
 ) -> RedisResult<Option<Finding>> {
     let open = now_millis / terms.interval_millis().max(1);
     let mut intervals = BTreeSet::from([open.saturating_sub(1), open]);
-    // Only a scan finds the counters of another interval length. The ACL may deny it.
-    let pattern = format!("{}[0-9]*", escape_glob(group.tag()));
-    let keys = scan_keys(connection, &pattern, BOUNDED_SCAN).await.unwrap_or_default();
+    // Only a scan finds the counters of another interval length.
+    let keys = scan.keys(connection, group.tag()).await;
     let scanned = keys.iter().filter_map(|key| key.strip_prefix(group.tag())?.parse::<u64>().ok());
     intervals.extend(scanned.filter(|&interval| is_recent(interval, now_millis)));
 
@@ -48,6 +48,41 @@ pub(super) async fn find(
         }
     }
     Ok(None)
+}
+
+/// How snapshots search for counters.
+#[derive(Debug)]
+pub(super) enum CounterScan {
+    /// Each snapshot scans for its own group's counters.
+    PerSnapshot,
+    /// The first snapshot on a connection scans for the counters of all groups, and keeps their keys
+    /// here. A scan costs Redis the same whatever its pattern, so `--list` must not scan for each
+    /// group.
+    Shared(Option<BTreeSet<String>>),
+}
+
+impl CounterScan {
+    /// Forgets the keys, because a new connection may lead to another server.
+    pub(super) fn reset(&mut self) {
+        if let Self::Shared(keys) = self {
+            *keys = None;
+        }
+    }
+
+    /// Returns the keys that may be counters of the group with this tag, or none if the ACL denies
+    /// `SCAN`.
+    async fn keys(&mut self, connection: &mut MultiplexedConnection, tag: &str) -> Vec<String> {
+        let Self::Shared(shared) = self else {
+            let pattern = format!("{}[0-9]*", escape_glob(tag));
+            return scan_keys(connection, &pattern, BOUNDED_SCAN).await.unwrap_or_default();
+        };
+        if shared.is_none() {
+            let keys = scan_keys(connection, "*}:[0-9]*", BOUNDED_SCAN).await.unwrap_or_default();
+            *shared = Some(keys.into_iter().collect());
+        }
+        let from_tag = shared.iter().flat_map(|keys| keys.range(tag.to_owned()..));
+        from_tag.take_while(|key| key.starts_with(tag)).cloned().collect()
+    }
 }
 
 /// Returns whether `interval` is the open interval or the one before.
