@@ -1,5 +1,5 @@
-//! Counts the user-space instructions of requests and of a rebalance, and fails if one exceeds its
-//! budget. `.ci/run instructions` runs this program:
+//! Counts the user-space instructions of requests, rebalances and outages, and fails if one exceeds
+//! its budget. `.ci/run instructions` runs this program:
 //!
 //! ```sh
 //! cargo bench --profile release -p n-and-i-performance-requests
@@ -11,14 +11,16 @@
 mod group;
 mod http;
 mod keyed;
+mod outage;
 mod partitions;
+mod permits;
 
 use std::process::ExitCode;
 
 use n_and_i_performance_budgets::Operation;
 
 /// [`Operation::budget`] says how to set a budget.
-const OPERATIONS: [Operation; 9] = [
+const OPERATIONS: [Operation; 13] = [
     Operation {
         name: "wait-among-25",
         run: || partitions::wait_for_loads(25),
@@ -44,7 +46,7 @@ const OPERATIONS: [Operation; 9] = [
         name: "warm-read",
         run: keyed::warm_read,
         repetitions: keyed::KEYS,
-        budget: 2_440,
+        budget: 1_000,
         baseline: None,
     },
     Operation {
@@ -81,6 +83,34 @@ const OPERATIONS: [Operation; 9] = [
         repetitions: partitions::MOVED,
         budget: 38_500,
         baseline: None,
+    },
+    Operation {
+        name: "permits-among-25",
+        run: || permits::wait_through_join(25),
+        repetitions: permits::PERMITS,
+        budget: 11_000,
+        baseline: None,
+    },
+    Operation {
+        name: "permits-among-251",
+        run: || permits::wait_through_join(251),
+        repetitions: permits::PERMITS,
+        budget: 25_200,
+        baseline: Some("permits-among-25"),
+    },
+    Operation {
+        name: "outage-of-100",
+        run: || outage::save_late(100),
+        repetitions: 100,
+        budget: 266_000,
+        baseline: None,
+    },
+    Operation {
+        name: "outage-of-1000",
+        run: || outage::save_late(1_000),
+        repetitions: 1_000,
+        budget: 256_000,
+        baseline: Some("outage-of-100"),
     },
 ];
 
