@@ -1,24 +1,22 @@
 //! Groups that the user may have meant.
 
-mod jaro_winkler;
-
 use n_and_i::Group;
 
-use self::jaro_winkler::jaro_winkler;
 use crate::inspect::name::GroupName;
 
 /// Keeps the list short.
 const MAX_SUGGESTIONS: usize = 3;
 /// The lowest Jaro-Winkler similarity, from 0 to 1, at which a name is suggested.
 const MIN_SIMILARITY: f64 = 0.85;
+/// The comparison takes quadratic time, and the length of a group's name has no limit.
+const MAX_COMPARED_CHARACTERS: usize = 256;
 
 /// Returns the closest matches among `tags`, which look like `prod:{feeds}`.
 pub(super) fn similar(wanted: &Group, tags: &[String]) -> Vec<GroupName> {
-    let wanted_name: Vec<char> = wanted.name().chars().collect();
     let others = tags.iter().filter_map(|tag| {
         let other = GroupName::of_tag(tag)?;
-        let other_name: Vec<char> = other.group.chars().collect();
-        let likeness = jaro_winkler(&wanted_name, &other_name);
+        let likeness =
+            strsim::jaro_winkler(compared_part(wanted.name()), compared_part(&other.group));
         let is_itself = other.prefix == wanted.prefix() && other.group == wanted.name();
         if likeness >= MIN_SIMILARITY && !is_itself { Some((likeness, other)) } else { None }
     });
@@ -27,6 +25,14 @@ pub(super) fn similar(wanted: &Group, tags: &[String]) -> Vec<GroupName> {
         theirs.total_cmp(likeness).then(one.group.cmp(&other.group)).then(one.cmp(other))
     });
     others.into_iter().take(MAX_SUGGESTIONS).map(|(_, name)| name).collect()
+}
+
+/// Returns the start of a name, by which its similarity is judged.
+fn compared_part(name: &str) -> &str {
+    match name.char_indices().nth(MAX_COMPARED_CHARACTERS) {
+        Some((end, _)) => &name[..end],
+        None => name,
+    }
 }
 
 #[cfg(test)]
@@ -51,5 +57,19 @@ mod tests {
             ["p:feed-raeder", "feed-reader"]
         );
         assert_eq!(similar(&["{feed-raeder}", "{feed-raeder}:{1f}", "", "}{", "x"]), [""; 0]);
+    }
+
+    #[test]
+    fn longer_names_have_no_more_characters_compared() {
+        for length in [1_000, 10_000] {
+            let start = "é".repeat(MAX_COMPARED_CHARACTERS);
+            let wanted = format!("{start}{}", "a".repeat(length));
+            assert_eq!(compared_part(&wanted).chars().count(), MAX_COMPARED_CHARACTERS);
+
+            // As a whole, these names are far from similar.
+            let tag = format!("{{{start}{}}}", "b".repeat(length));
+            let config = Config::new(&wanted, Duration::from_secs(1)).unwrap();
+            assert_eq!(similar(config.group(), &[tag]).len(), 1, "{length} characters");
+        }
     }
 }
