@@ -160,8 +160,8 @@ impl<S: Storage> KeyedState<S> {
     /// watcher stay, so they can exceed it. With 0, a key is in memory only while it is in use.
     ///
     /// After reads of many different keys, finding the least recently used one takes several calls.
-    /// The limit can then be exceeded until the next [search for idle
-    /// keys](Self::with_idle_timeout).
+    /// The limit can then be exceeded by a tenth, until the next [search for idle
+    /// keys](Self::with_idle_timeout). Beyond that, recently read keys may be unloaded too.
     #[must_use]
     pub fn with_capacity(self, capacity: usize) -> Self {
         self.table.settings(|settings| settings.capacity = capacity);

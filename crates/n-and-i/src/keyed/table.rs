@@ -9,7 +9,8 @@
 //!
 //! A read of a key in memory only notes the time, because moving the key in the unloading order
 //! would be a third of its cost. The key moves when it reaches the front of that order. So the
-//! least recently used key is still the first to be unloaded.
+//! least recently used key is still the first to be unloaded, unless the table is far over its
+//! capacity and cannot wait for those moves.
 
 use std::collections::{BTreeMap, HashMap};
 use std::mem;
@@ -347,7 +348,7 @@ impl<S: Storage> KeyTable<S> {
             let expired_until = now.saturating_sub(u64::try_from(timeout).unwrap_or(u64::MAX));
             let may_have_more = (0..limit).all(|_| {
                 let used_until = if contents.is_over_capacity() { u64::MAX } else { expired_until };
-                contents.unload_oldest(used_until, deferred) != Unloading::NothingDue
+                contents.unload_oldest(used_until, true, deferred) != Unloading::NothingDue
             });
             if may_have_more {
                 return true;
@@ -439,13 +440,26 @@ impl<S: Storage> TableContents<S> {
         self.weight > self.settings.capacity as u128
     }
 
-    /// Unloads idle keys until the table fits its capacity, or only busy keys are left. It stops
-    /// after [`MAX_MOVES`] moves, and leaves the rest to later changes and to
+    /// Returns whether the table exceeds its capacity by more than a tenth.
+    fn is_far_over_capacity(&self) -> bool {
+        let capacity = self.settings.capacity as u128;
+        self.weight > capacity + capacity / 10
+    }
+
+    /// Unloads idle keys until the table fits its capacity, or only busy keys are left. After
+    /// [`MAX_MOVES`] moves, it leaves a small excess to later changes and to
     /// [`KeyTable::unload_due`].
     fn make_room(&mut self, deferred: &mut Deferred<S>) {
         let mut moves = 0;
-        while self.is_over_capacity() && moves < MAX_MOVES {
-            match self.unload_oldest(u64::MAX, deferred) {
+        while self.is_over_capacity() {
+            // Moving many light keys takes many changes, and each of those may add a heavy value.
+            // So a large excess does not wait for the moves: keys are then unloaded in their
+            // present order, even if they have been read since.
+            let may_move = moves < MAX_MOVES;
+            if !may_move && !self.is_far_over_capacity() {
+                return;
+            }
+            match self.unload_oldest(u64::MAX, may_move, deferred) {
                 Unloading::Unloaded => {}
                 Unloading::Moved => moves += 1,
                 Unloading::NothingDue => return,
@@ -453,16 +467,22 @@ impl<S: Storage> TableContents<S> {
         }
     }
 
-    /// Unloads or moves the first key in the unloading order, unless its position is after
-    /// `used_until`.
-    fn unload_oldest(&mut self, used_until: u64, deferred: &mut Deferred<S>) -> Unloading {
+    /// Unloads the first key in the unloading order, unless its position is after `used_until`. If
+    /// `may_move`, a key that has been read since it took its position is moved instead.
+    fn unload_oldest(
+        &mut self,
+        used_until: u64,
+        may_move: bool,
+        deferred: &mut Deferred<S>,
+    ) -> Unloading {
         let Some(oldest) = self.idle.first_entry() else { return Unloading::NothingDue };
         if *oldest.key() > used_until {
             return Unloading::NothingDue;
         }
         let (partition, key) = oldest.remove();
         let Some(served) = self.partitions.get_mut(&partition) else { return Unloading::Unloaded };
-        if let Some(slot) = served.slots.get_mut(&key)
+        if may_move
+            && let Some(slot) = served.slots.get_mut(&key)
             && slot.position < slot.used_at
         {
             slot.position = slot.used_at;

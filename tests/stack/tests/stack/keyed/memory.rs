@@ -65,6 +65,23 @@ async fn one_call_reorders_only_some_of_the_keys_that_were_read() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_heavy_value_exceeds_the_capacity_by_a_tenth_while_keys_wait_to_be_reordered() {
+    const KEYS: i32 = 4_000;
+    let capacity = KEYS as usize;
+    let (state, _database) = alone().await;
+    let state = state.with_capacity(capacity);
+    join_all((0..KEYS).map(|key| add(&state, key, 1))).await;
+    for key in 0..KEYS {
+        get(&state, key).await.unwrap();
+    }
+
+    let heavy = capacity / 2;
+    add(&state, KEYS, heavy).await.unwrap();
+    let light_keys = state.keys_in_memory() - 1;
+    assert_eq!(light_keys + heavy, capacity + capacity / 10);
+}
+
+#[tokio::test(start_paused = true)]
 async fn keys_in_use_may_exceed_the_capacity() {
     let (state, database) = alone().await;
     let state = state.with_capacity(0);
