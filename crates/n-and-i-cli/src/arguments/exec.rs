@@ -178,15 +178,20 @@ Environment of the program:
 
 The program's output is passed through, and its standard input is empty.
 
-With --socket, only N_AND_I_PARTITION_COUNT and N_AND_I_SOCKET are set, and standard input is passed
-through too. The program connects to the path in N_AND_I_SOCKET, and there it
+With --socket, only N_AND_I_PARTITION_COUNT, N_AND_I_SOCKET and N_AND_I_FEATURES are set, and
+standard input is passed through too. The program connects to N_AND_I_SOCKET, and there it
   reads   {\"type\":\"gained\",\"partition\":3,\"token\":42}
   reads   {\"type\":\"lost\",\"partition\":3,\"token\":42,\"id\":17,\"drain_seconds\":9.5}
   writes  {\"type\":\"released\",\"partition\":3,\"id\":17}
   writes  {\"type\":\"load\",\"partition\":3,\"amount\":1500}
   writes  {\"type\":\"alive\",\"within_seconds\":30}, and is killed unless it does so again in time
-With --json-lines, it uses standard input and output instead, and there is no alive message. Its other
-output lines are passed through.
+If the comma-separated list in N_AND_I_FEATURES contains failures, it also
+  writes  {\"type\":\"failed\",\"partition\":3,\"error\":\"timed out\"}, at each failure
+  writes  {\"type\":\"recovered\",\"partition\":3}
+From the third failure in a row, inspect shows the partition, and load balancing may move it.
+
+With --json-lines, the program uses standard input and output instead, and there are no alive,
+failed or recovered messages. Its other output lines are passed through.
 
 Exit codes:
   After SIGINT or SIGTERM, or with --restart never, the program's exit code (128 + N for signal N).

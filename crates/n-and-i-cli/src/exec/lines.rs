@@ -8,6 +8,7 @@
 //! once the worker has joined.
 
 mod absence;
+mod failures;
 mod machine;
 mod messages;
 mod output;

@@ -229,6 +229,9 @@ impl<'a> Program<'a> {
     }
 }
 
+/// The environment variable that lists the optional messages which `exec` understands.
+pub(super) const FEATURES: &str = "N_AND_I_FEATURES";
+
 /// Builds the command that starts the program.
 pub(super) fn command(
     exec: &Exec,
@@ -239,6 +242,8 @@ pub(super) fn command(
     let mut command = Command::new(&exec.words[0]);
     command
         .args(&exec.words[1..])
+        // An inherited value describes an outer `exec`, not this one.
+        .env_remove(FEATURES)
         .envs(variables.iter().map(|(name, value)| (name, value)))
         .env_remove(ROLE)
         .env_remove(MOVED_FROM_URL)

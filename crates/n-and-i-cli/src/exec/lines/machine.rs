@@ -126,6 +126,11 @@ impl<G: Grant> Machine<G> {
         self.is_stopping
     }
 
+    /// Returns whether the program has gained the partition, and not released it yet.
+    pub(super) fn is_held(&self, partition: i32) -> bool {
+        self.run.held.contains_key(&partition)
+    }
+
     /// Returns the partition whose acknowledgement is due first.
     pub(super) fn first_unacknowledged(&self) -> Option<i32> {
         self.run.due.first().map(|&(_, partition)| partition)

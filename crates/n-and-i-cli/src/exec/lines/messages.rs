@@ -1,5 +1,6 @@
 //! The lines that `exec` and the program exchange.
 
+use std::borrow::Cow;
 use std::io::{self, BufRead, Read};
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ pub(super) enum Event {
 }
 
 /// A line from the program. Unknown fields are ignored.
-#[derive(Clone, Copy, PartialEq, Debug, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub(super) enum Message {
     Released {
@@ -37,6 +38,15 @@ pub(super) enum Message {
     Alive {
         #[serde(rename = "within_seconds", deserialize_with = "period")]
         within: Duration,
+    },
+    /// Counts one [failure](super::failures). With `--json-lines`, such a line is just a print.
+    Failed {
+        partition: i32,
+        error: String,
+    },
+    /// Ends the partition's failures. With `--json-lines`, such a line is just a print.
+    Recovered {
+        partition: i32,
     },
 }
 
@@ -88,11 +98,31 @@ pub(super) fn trim_start(line: &[u8]) -> &[u8] {
 
 pub(super) fn parse(chunk: &[u8]) -> Result<Message, Malformed> {
     let parsed = match chunk.strip_suffix(b"\n").map(str::from_utf8) {
-        Some(Ok(line)) => serde_json::from_str(line).map_err(|error| error.to_string()),
+        Some(Ok(line)) => serde_json::from_str(line)
+            .or_else(|error| parse_failure_lossily(line).ok_or_else(|| error.to_string())),
         Some(Err(error)) => Err(error.to_string()),
         None => Err(format!("must end with a newline within {MESSAGE_BYTES} bytes")),
     };
     parsed.map_err(|error| Malformed::new(chunk, &error))
+}
+
+/// Parses a `failed` message whose text is not valid Unicode.
+///
+/// JavaScript writes a lone surrogate if it cuts a text inside an emoji, and Python does for a file
+/// name that is not UTF-8. `serde_json` accepts those only as bytes. Such a text must not hide the
+/// failure.
+fn parse_failure_lossily(line: &str) -> Option<Message> {
+    #[derive(Deserialize)]
+    struct Fields<'a> {
+        r#type: &'a str,
+        partition: i32,
+        #[serde(borrow)]
+        error: Cow<'a, [u8]>,
+    }
+
+    let fields: Fields<'_> = serde_json::from_str(line).ok()?;
+    let error = String::from_utf8_lossy(&fields.error).into_owned();
+    (fields.r#type == "failed").then_some(Message::Failed { partition: fields.partition, error })
 }
 
 fn excerpt(text: &[u8]) -> String {
@@ -117,6 +147,7 @@ mod tests {
             (&br#"{"type":"lode"}"#[..], r#"{"type":"lode"}"#, "expected one of `released`"),
             (br#"{"type":"alive","within_seconds":0}"#, ":0}", "within_seconds is 0, must be"),
             (br#"{"type":"alive","within_seconds":null}"#, "null}", "must be a number above 0"),
+            (br#"{"type":"failed","partition":3}"#, ":3}", "missing field `error`"),
             (b"hello", "hello", "expected value"),
             (long.as_bytes(), "{{{...", "within 65536 bytes"),
         ] {
@@ -129,12 +160,21 @@ mod tests {
     }
 
     #[test]
+    fn a_lone_surrogate_does_not_hide_a_failure() {
+        let line = concat!(r#"{"type":"failed","partition":3,"error":"cut \ud83d"}"#, "\n");
+        let message = parse(line.as_bytes());
+        let Ok(Message::Failed { partition: 3, error }) = &message else { panic!("{message:?}") };
+        assert_eq!(error.trim_end_matches(char::REPLACEMENT_CHARACTER), "cut ");
+    }
+
+    #[test]
     fn a_damaged_line_hides_no_other_and_is_safe_to_log() {
         search(|damage| {
             let valid = damage.random.pick(&[
                 EXAMPLE,
                 r#"{"type":"load","partition":3,"amount":1.5}"#,
                 r#"{"type":"alive","within_seconds":3e1}"#,
+                r#"{"type":"failed","partition":3,"error":"refused"}"#,
             ]);
             let stream = [&damage.bytes(valid.as_bytes()), &b"\n"[..], EXAMPLE.as_bytes(), b"\n"];
             let mut messages = Vec::new();

@@ -34,8 +34,11 @@ fn split_line(
     deliver: &mut impl FnMut(Result<Message, Malformed>),
 ) {
     let Some(objects) = objects(trim_start(line)) else {
-        if String::from_utf8_lossy(line).contains("released") {
-            deliver(parse(trim_start(line)));
+        // Such a line is never a message, but may be a garbled acknowledgement.
+        if String::from_utf8_lossy(line).contains("released")
+            && let Err(malformed) = parse(trim_start(line))
+        {
+            deliver(Err(malformed));
         }
         return print(line);
     };
@@ -110,6 +113,9 @@ mod tests {
             format!(r#" {{"level":30,"sent":{EXAMPLE}}} "#),
             r#"{"type":"request"}{"type":7}"#.into(),
             r#"{"type":"alive","within_seconds":1}"#.into(),
+            r#"{"type":"failed","partition":3,"error":"refused"}"#.into(),
+            r#"{"type":"failed","partition":3,"error":"not released \ud83d"}"#.into(),
+            r#"{"type":"recovered","partition":3}"#.into(),
             "{ a: 1 }".into(),
             String::new(),
         ] {

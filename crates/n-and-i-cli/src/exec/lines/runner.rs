@@ -20,7 +20,7 @@ use crate::exec::backoff::Backoff;
 use crate::exec::crashes::RunEvent;
 use crate::exec::link::Notices;
 use crate::exec::processes::Processes;
-use crate::exec::program::{End, command, refused};
+use crate::exec::program::{End, FEATURES, command, refused};
 use crate::exec::{Exec, Restart, exit_code};
 
 pub(super) struct Runner<'a> {
@@ -113,7 +113,11 @@ impl<'a> Runner<'a> {
     async fn run_once(&mut self) -> io::Result<ExitStatus> {
         let (mut streams, stdin, stdout) = self.open_streams()?;
         let count = self.exec.group.group().partitions().unwrap_or_default().to_string();
-        let command = command(self.exec, &[("N_AND_I_PARTITION_COUNT", count)], stdin, stdout)?;
+        let mut variables = vec![("N_AND_I_PARTITION_COUNT", count)];
+        if self.socket.is_some() {
+            variables.push((FEATURES, "failures".to_owned()));
+        }
+        let command = command(self.exec, &variables, stdin, stdout)?;
         self.processes.group = Some(self.processes.start(command)?);
         tracing::info!("program started");
 
@@ -244,6 +248,8 @@ impl<'a> Runner<'a> {
             Message::Released { partition, id } => self.release(partition, id),
             Message::Load { partition, amount } => self.shared.record_load(partition, amount),
             Message::Alive { within } => self.watchdog.handle_alive(boot_time(), within),
+            Message::Failed { partition, error } => self.shared.record_failure(partition, &error),
+            Message::Recovered { partition } => self.shared.forget_failures(partition),
         }
     }
 

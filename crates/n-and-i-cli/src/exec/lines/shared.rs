@@ -7,6 +7,7 @@ use std::time::Duration;
 use n_and_i::{Group, Handle, Instant, Partition, boot_time};
 use tokio::sync::{Notify, oneshot, watch};
 
+use super::failures::Failures;
 use super::machine::{Grant, Machine};
 use super::patience::Patience;
 use crate::exec::alarm::{earlier, kill_margin};
@@ -30,6 +31,7 @@ pub(super) struct Shared {
 struct Member {
     handle: Handle,
     crashes: RefCell<Crashes>,
+    failures: RefCell<Failures>,
     loads: RefCell<LoadReports>,
 }
 
@@ -73,6 +75,7 @@ impl Shared {
         self.member.get_or_init(|| Member {
             handle: handle.clone(),
             crashes: RefCell::new(Crashes::new(handle.clone(), health, None)),
+            failures: RefCell::new(Failures::new(handle.clone())),
             loads: RefCell::new(LoadReports::new(handle.clone(), group.partitions().unwrap_or(0))),
         });
         self.stage.send_modify(|stage| stage.has_joined = true);
@@ -81,6 +84,8 @@ impl Shared {
 
     /// Notes the end of a run. Call it before the disconnection, which starts the grace period.
     pub(super) fn record_end(&self, is_crash: bool) {
+        // The next run does not know what this one has reported, so it would never send `recovered`.
+        self.with_failures(Failures::forget_all);
         if self.stage.borrow().is_connected {
             self.with_crashes(|crashes| {
                 self.patience().handle_end(boot_time(), is_crash && crashes.has_partitions());
@@ -139,6 +144,24 @@ impl Shared {
         }
     }
 
+    pub(super) fn record_failure(&self, partition: i32, error: &str) {
+        if self.machine().is_held(partition) {
+            self.with_failures(|failures| failures.record(partition, error));
+        } else {
+            self.with_failures(|failures| failures.reject(partition));
+        }
+    }
+
+    pub(super) fn forget_failures(&self, partition: i32) {
+        self.with_failures(|failures| failures.forget(partition));
+    }
+
+    fn with_failures(&self, access: impl FnOnce(&mut Failures)) {
+        if let Some(member) = self.member.get() {
+            access(&mut member.failures.borrow_mut());
+        }
+    }
+
     fn with_crashes(&self, access: impl FnOnce(&mut Crashes)) {
         if let Some(member) = self.member.get() {
             access(&mut member.crashes.borrow_mut());
@@ -161,7 +184,7 @@ impl Shared {
     }
 }
 
-/// Tells the machine when the library cancels a partition task.
+/// Forgets a partition when its task ends, also if the library cancels the task.
 struct ExpiryGuard<'a> {
     shared: &'a Shared,
     number: i32,
@@ -170,6 +193,7 @@ struct ExpiryGuard<'a> {
 impl Drop for ExpiryGuard<'_> {
     fn drop(&mut self) {
         self.shared.with_crashes(|crashes| crashes.remove(self.number));
+        self.shared.forget_failures(self.number);
         self.shared.update(|machine| machine.handle_expiry(self.number));
     }
 }

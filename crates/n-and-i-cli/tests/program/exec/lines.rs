@@ -2,6 +2,7 @@
 
 mod deployment;
 mod example;
+mod failures;
 mod harm;
 mod rollout;
 mod run_tasks;

@@ -1,0 +1,49 @@
+//! Passes a program's `failed` and `recovered` messages on to the library, for `inspect` and load
+//! balancing. Unlike [crashes](crate::exec::crashes), they do not affect readiness.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use n_and_i::{FailureReport, Handle};
+
+/// How much of an error text is kept. The library publishes even less.
+const ERROR_CHARACTERS: usize = 200;
+
+/// The partitions that the current run of the program has reported as failing.
+pub(super) struct Failures {
+    handle: Handle,
+    reports: BTreeMap<i32, FailureReport>,
+    has_warned: bool,
+}
+
+impl Failures {
+    pub(super) fn new(handle: Handle) -> Self {
+        Self { handle, reports: BTreeMap::new(), has_warned: false }
+    }
+
+    /// Counts a failure of a partition that the program holds.
+    pub(super) fn record(&mut self, partition: i32, error: &str) {
+        let error: String = error.chars().take(ERROR_CHARACTERS).collect();
+        self.reports
+            .entry(partition)
+            .and_modify(|report| report.failed_again(&error))
+            .or_insert_with(|| self.handle.record_failure(partition, &error));
+    }
+
+    /// Warns about a failure of a partition that the program does not hold. It warns only once,
+    /// because a program repeats its reports.
+    pub(super) fn reject(&mut self, partition: i32) {
+        if !mem::replace(&mut self.has_warned, true) {
+            let error = "the partition was not gained, or is already released";
+            tracing::warn!(partition, error, "failure report ignored");
+        }
+    }
+
+    pub(super) fn forget(&mut self, partition: i32) {
+        self.reports.remove(&partition);
+    }
+
+    pub(super) fn forget_all(&mut self) {
+        self.reports.clear();
+    }
+}
