@@ -141,7 +141,7 @@ impl<P: Program> World<P> {
             }
             Fault::LoseOpen => self.servers[server].store.edit().lose_counter(open),
             Fault::LoseClosed => {
-                self.servers[server].store.edit().lose_counter(open.saturating_sub(1))
+                self.servers[server].store.edit().lose_counter(open.saturating_sub(1));
             }
             Fault::LoseGuard if self.random.chance(0.3) => {
                 self.servers[server].store.edit().lose_hand_offs();
