@@ -1,9 +1,19 @@
 //! The files that users of Python and Node copy.
 //!
 //! The programs in `run_tasks/` load their keys from the file `keys`, and print `start` and `stop`
-//! with each task's key and token. The key `fails` always raises an error. Until the file `gate`
-//! exists, the key `slow` does not end, and the key `hangs` blocks the event loop.
+//! with each task's key and token. While the file `broken` exists, every task raises an error.
+//!
+//! | key | effect |
+//! |---|---|
+//! | `fails…` | raises an error |
+//! | `returns…` | returns at once |
+//! | `blocks…` | blocks the event loop for 20 ms when it starts |
+//! | `slow` | does not end until the file `gate` exists |
+//! | `hangs` | blocks the event loop until `gate` exists |
+//! | `late` | a load that has read this key does not return until `gate` exists |
+//! | `traced` | a load that has read this key prints `load begins` |
 
+mod scenarios;
 mod scripted;
 
 use std::collections::BTreeSet;
@@ -18,16 +28,39 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::{count, example, stop_first_run};
-use crate::child::Program;
+use crate::child::{Program, program};
 use crate::exec::timing::{IGNORING_SIGTERM, LONG_INTERVAL, MEDIUM_INTERVAL, vacant_server};
 use crate::exec::{shell, start_shell, words};
 
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples");
-const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/program/exec/lines/run_tasks");
-const LANGUAGES: [&str; 2] =
-    [r#"exec python3 "$PROGRAMS/accounts.py""#, r#"exec node "$PROGRAMS/accounts.mjs""#];
+const LANGUAGES: [&str; 2] = ["exec python3 accounts.py", "exec node accounts.mjs"];
 const PARTITIONS: i32 = 5;
 const OPTIONS: [&str; 3] = ["--socket", "--partitions=5", "-v"];
+
+/// How a test runs a program. Times are in seconds.
+#[derive(Clone, Copy)]
+struct Settings {
+    reload_every: f64,
+    cleanup_time: f64,
+    watchdog: Option<u32>,
+    /// The size of Python's thread pool.
+    threads: u32,
+    /// New values for constants of the copied files, so that no test waits for a minute.
+    constants: &'static [(&'static str, f64)],
+    /// What a scripted `exec` announces.
+    features: &'static str,
+}
+
+const USUAL: Settings = Settings {
+    reload_every: 0.1,
+    cleanup_time: 600.0,
+    watchdog: None,
+    threads: 1,
+    constants: &[],
+    features: "later,failures",
+};
+const QUICK_RETRIES: Settings =
+    Settings { constants: &[("FIRST_BACKOFF", 0.02), ("MAX_BACKOFF", 0.1)], ..USUAL };
 
 /// A program's working directory.
 struct Files(TempDir);
@@ -46,14 +79,37 @@ impl Files {
         fs::rename(draft, self.0.path().join(name)).unwrap();
     }
 
+    fn remove(&self, name: &str) {
+        fs::remove_file(self.0.path().join(name)).unwrap();
+    }
+
     fn open_gate(&self) {
         self.write("gate", &Value::Null);
     }
 
-    fn run(&self, command: &mut Command, watchdog: Option<u32>) -> Program {
-        command.current_dir(&self.0).env("PROGRAMS", PROGRAMS);
-        command.env("PYTHONPATH", format!("{EXAMPLES}/python")).env("PYTHONUTF8", "1");
-        Program::run(command.env("WATCHDOG", json!(watchdog).to_string()))
+    /// Copies the programs and the files that they import, as a user would.
+    fn install(&self, constants: &[(&str, f64)]) {
+        let write = |name, text: &str| fs::write(self.0.path().join(name), text).unwrap();
+        for (folder, name) in [("python", "run_tasks.py"), ("node", "run-tasks.mjs")] {
+            let mut source = fs::read_to_string(format!("{EXAMPLES}/{folder}/{name}")).unwrap();
+            for (constant, value) in constants {
+                let (before, rest) = source.split_once(&format!("{constant} = ")).unwrap();
+                let after = rest.trim_start_matches(|digit: char| digit.is_ascii_digit());
+                source = format!("{before}{constant} = {value}{after}");
+            }
+            write(name, &source);
+        }
+        write("accounts.py", include_str!("run_tasks/accounts.py"));
+        let program = include_str!("run_tasks/accounts.mjs");
+        write("accounts.mjs", &program.replace("../../../../../../examples/node/", "./"));
+    }
+
+    fn run(&self, command: &mut Command, settings: Settings) -> Program {
+        let Settings { reload_every, cleanup_time, watchdog, threads, constants, .. } = settings;
+        self.install(constants);
+        let options = json!({"reload_every": reload_every, "cleanup_time": cleanup_time, "watchdog": watchdog});
+        command.current_dir(&self.0).env("PYTHONUTF8", "1").env("THREADS", threads.to_string());
+        Program::run(command.env("OPTIONS", options.to_string()))
     }
 }
 
@@ -109,10 +165,41 @@ fn a_program_whose_event_loop_hangs_is_restarted() {
     for language in LANGUAGES {
         let server = vacant_server();
         let files = Files::with_keys(&json!(["hangs"]));
-        let worker = files.run(&mut shell(&server, LONG_INTERVAL, &OPTIONS, language), Some(1));
+        let settings = Settings { watchdog: Some(1), ..USUAL };
+        let worker = files.run(&mut shell(&server, LONG_INTERVAL, &OPTIONS, language), settings);
         worker.wait_for_error("program killed, it sent no alive message in time within=1s");
         let has_restarted = || (count(&worker.stdout(), "start hangs") > 1).then_some(());
         eventually("the task starts again", has_restarted);
+    }
+}
+
+#[test]
+fn inspect_shows_that_every_task_fails_until_the_tasks_recover() {
+    let constants = &[("FIRST_BACKOFF", 0.1), ("MAX_BACKOFF", 0.2), ("RECOVERY_TIME", 0.5)];
+    let workers = LANGUAGES.map(|language| {
+        let server = RedisServer::start();
+        let files = Files::with_keys(&json!([0, 1, 2, 3, 4]));
+        files.write("broken", &Value::Null);
+        let mut command = shell(&server, "1s", &OPTIONS, language);
+        (files.run(&mut command, Settings { constants, ..USUAL }), files, server)
+    });
+    for (worker, files, server) in workers {
+        let inspect = || {
+            // Each report costs a process.
+            std::thread::sleep(Duration::from_millis(200));
+            let output = program(&["inspect", "--name=x", "--redis", &server.url()]).output();
+            let output = output.unwrap();
+            (output.status.code(), String::from_utf8(output.stdout).unwrap())
+        };
+        let (code, report) = eventually("inspect names the failure", || {
+            Some(inspect()).filter(|(_, report)| report.contains("work keeps failing on"))
+        });
+        assert_eq!(code, Some(1), "{report}");
+        assert!(report.contains("a bad account"), "{report}");
+
+        files.remove("broken");
+        eventually("inspect is content", || (inspect().0 == Some(0)).then_some(()));
+        assert_eq!(count(&worker.stderr(), "ignored"), 0, "{:?}", worker.stderr());
     }
 }
 
@@ -121,9 +208,10 @@ fn a_program_whose_event_loop_hangs_is_restarted() {
 async fn each_key_has_one_owner_beside_a_rust_worker_and_the_released_pollers() {
     let server = RedisServer::start();
     let keys: Vec<_> = (0..100).flat_map(|id| [json!(id), json!(format!("user-{id}"))]).collect();
-    let files = Files::with_keys(&json!(keys));
-    let copies = LANGUAGES.map(|language| {
-        files.run(&mut shell(&server, MEDIUM_INTERVAL, &OPTIONS, language), Some(30))
+    let folders = LANGUAGES.map(|language| (Files::with_keys(&json!(keys)), language));
+    let settings = Settings { watchdog: Some(30), ..USUAL };
+    let copies = folders.each_ref().map(|(files, language)| {
+        files.run(&mut shell(&server, MEDIUM_INTERVAL, &OPTIONS, language), settings)
     });
     let pollers = [example::PYTHON, example::NODE]
         .map(|poller| start_shell(&server, MEDIUM_INTERVAL, &OPTIONS, poller));

@@ -5,8 +5,19 @@ import { existsSync, readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { runTasks } from "../../../../../../examples/node/run-tasks.mjs";
 
-const load = async () => JSON.parse(readFileSync("keys", "utf8"));
 const block = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
+
+async function waitForGate() {
+  console.log("waits for the gate");
+  while (!existsSync("gate")) await sleep(20);
+}
+
+async function load() {
+  const keys = JSON.parse(readFileSync("keys", "utf8"));
+  if (keys.includes("traced")) console.log("load begins");
+  if (keys.includes("late")) await waitForGate();
+  return keys;
+}
 
 /**
  * @param {number | string} key
@@ -15,18 +26,21 @@ const block = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0,
 async function work(key, { signal, token }) {
   console.log(`start ${key} ${token}`);
   try {
-    if (key === "fails") throw new Error("a bad account");
-    if (key === "slow") console.log("waits for the gate");
+    if (String(key).startsWith("fails") || existsSync("broken")) throw new Error("a bad account");
+    if (String(key).startsWith("returns")) return;
+    if (String(key).startsWith("blocks")) block();
     while (key === "hangs" && !existsSync("gate")) block();
-    while (key === "slow" && !existsSync("gate")) await sleep(20);
+    if (key === "slow") await waitForGate();
     if (!signal.aborted) await once(signal, "abort");
   } finally {
     console.log(`stop ${key} ${token}`);
   }
 }
 
+const options = JSON.parse(process.env.OPTIONS ?? "");
+const { reload_every: reloadEvery, cleanup_time: cleanupTime, watchdog } = options;
 try {
-  await runTasks(load, work, { reloadEvery: 0.1, watchdog: JSON.parse(process.env.WATCHDOG ?? "") });
+  await runTasks(load, work, { reloadEvery, cleanupTime, watchdog });
 } catch {
   console.log("lives on");
   await sleep(600_000);

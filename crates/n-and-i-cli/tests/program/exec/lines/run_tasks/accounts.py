@@ -12,20 +12,33 @@ from run_tasks import run_tasks, to_thread
 
 
 async def load() -> list[int | str]:
-    return list(json.loads(Path("keys").read_bytes()))
+    keys = list(json.loads(Path("keys").read_bytes()))
+    if "traced" in keys:
+        print("load begins", flush=True)
+    if "late" in keys:
+        await to_thread(wait_for_gate)
+    return keys
+
+
+def block() -> None:
+    time.sleep(0.02)
 
 
 def wait_for_gate() -> None:
     print("waits for the gate\n", end="", flush=True)
     while not Path("gate").exists():
-        time.sleep(0.02)
+        block()
 
 
 async def work(key: int | str, token: int) -> None:
     print(f"start {key} {token}", flush=True)
     try:
-        if key == "fails":
+        if str(key).startswith("fails") or Path("broken").exists():
             raise ValueError("a bad account")
+        if str(key).startswith("returns"):
+            return
+        if str(key).startswith("blocks"):
+            block()
         if key == "hangs":
             wait_for_gate()
         if key == "slow":
@@ -41,9 +54,10 @@ async def work(key: int | str, token: int) -> None:
 
 
 async def main() -> None:
-    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(int(os.environ.get("THREADS", "1"))))
+    options = json.loads(os.environ["OPTIONS"])
     try:
-        await run_tasks(load, work, reload_every=0.1, watchdog=json.loads(os.environ["WATCHDOG"]))
+        await run_tasks(load, work, **options)
     except ExceptionGroup:
         print("lives on", flush=True)
         await asyncio.sleep(600)

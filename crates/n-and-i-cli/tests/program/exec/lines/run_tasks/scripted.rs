@@ -9,19 +9,26 @@ use n_and_i::Key;
 use n_and_i_test_support::eventually;
 use serde_json::{Value, json};
 
-use super::{Files, LANGUAGES, PARTITIONS, count, locate, running};
+use super::{Files, LANGUAGES, PARTITIONS, Settings, USUAL, count, locate, running};
 use crate::child::{Program, json};
 
-/// A program that has gained all partitions. Each one's token is its number.
-struct Owner {
-    program: Program,
-    files: Files,
+/// A program that is connected to the test. Each partition's token is its number.
+pub(super) struct Owner {
+    pub(super) program: Program,
+    pub(super) files: Files,
     socket: UnixStream,
     replies: Lines<BufReader<UnixStream>>,
 }
 
 impl Owner {
-    fn start(language: &str, keys: &Value, watchdog: Option<u32>) -> Self {
+    /// Starts a program that gains all partitions.
+    fn start(language: &str, keys: &Value, settings: Settings) -> Self {
+        let owner = Self::connect(language, keys, settings);
+        owner.gain(0..PARTITIONS);
+        owner
+    }
+
+    pub(super) fn connect(language: &str, keys: &Value, settings: Settings) -> Self {
         println!("{language}");
         let files = Files::with_keys(keys);
         let listener = UnixListener::bind(files.0.path().join("socket")).unwrap();
@@ -29,16 +36,36 @@ impl Owner {
         let mut command = Command::new("sh");
         command.args(["-c", language]).env("N_AND_I_SOCKET", "socket");
         command.env("N_AND_I_PARTITION_COUNT", PARTITIONS.to_string());
-        let program = files.run(&mut command, watchdog);
+        command.env("N_AND_I_FEATURES", settings.features);
+        let program = files.run(&mut command, settings);
         let (socket, _) = eventually("the program connects", || listener.accept().ok());
         socket.set_read_timeout(Some(Duration::from_mins(3))).unwrap();
         let replies = BufReader::new(socket.try_clone().unwrap()).lines();
         let owner = Self { program, files, socket, replies };
         owner.send(&json!({"type": "of a later release"}));
-        for partition in 0..PARTITIONS {
-            owner.send(&json!({"type": "gained", "partition": partition, "token": partition}));
-        }
         owner
+    }
+
+    /// Sends all gains in one write, so that they arrive together.
+    pub(super) fn gain(&self, partitions: impl IntoIterator<Item = i32>) {
+        let gained =
+            |partition| json!({"type": "gained", "partition": partition, "token": partition});
+        let lines: Vec<_> =
+            partitions.into_iter().map(|number| gained(number).to_string()).collect();
+        (&self.socket).write_all((lines.join("\n") + "\n").as_bytes()).unwrap();
+    }
+
+    /// Takes a partition away. Returns the replies that come before its release.
+    pub(super) fn lose(&mut self, partition: i32) -> Vec<Value> {
+        self.send(&json!({"type": "lost", "partition": partition, "id": 1}));
+        let replies = std::iter::repeat_with(|| self.reply().unwrap());
+        replies.take_while(|reply| reply["type"] != "released").collect()
+    }
+
+    /// Skips replies up to the next one of this type.
+    pub(super) fn next(&mut self, kind: &str) -> Value {
+        let mut replies = std::iter::repeat_with(|| self.reply().unwrap());
+        replies.find(|reply| reply["type"] == kind).unwrap()
     }
 
     fn send(&self, message: &Value) {
@@ -49,7 +76,7 @@ impl Owner {
         self.replies.next().map(|line| json(&line.unwrap()))
     }
 
-    fn starts(&self, key: &str) -> usize {
+    pub(super) fn starts(&self, key: &str) -> usize {
         count(&self.program.stdout(), &format!("start {key} "))
     }
 }
@@ -59,7 +86,7 @@ fn keys_map_to_partitions_as_in_rust() {
     let mut keys = vec![json!(-7), json!(-10), json!(1_i64 << 52), json!(""), json!("42")];
     keys.extend((0..20).flat_map(|id| [json!(id), json!(format!("grüße-🦀-{id}"))]));
     for language in LANGUAGES {
-        let owner = Owner::start(language, &json!(keys), None);
+        let owner = Owner::start(language, &json!(keys), USUAL);
         for (key, partition) in keys.iter().map(locate).filter(|(_, partition)| *partition >= 0) {
             let line = owner.program.wait_for(&format!("start {key} "));
             assert_eq!(line, format!("start {key} {partition}"));
@@ -72,7 +99,9 @@ fn keys_map_to_partitions_as_in_rust() {
 #[test]
 fn a_failing_key_is_retried_alone_and_a_failing_load_changes_nothing() {
     for language in LANGUAGES {
-        let owner = Owner::start(language, &json!(["fails", 0, 1, 2, 3, 4]), None);
+        let owner = Owner::start(language, &json!(["fails", 0, 1, 2, 3, 4]), USUAL);
+        let have_started = || (0..5).all(|key| owner.starts(&key.to_string()) > 0).then_some(());
+        eventually("all partitions have their keys", have_started);
         owner.files.write("keys", &json!([1.5]));
         owner.program.wait_for_error("a key is 1.5, must be");
         owner.program.wait_for_error("a bad account");
@@ -94,7 +123,7 @@ fn a_partition_is_released_only_when_its_tasks_have_ended() {
     let message =
         |kind, partition| json!({"type": kind, "partition": partition, "id": partition + 9});
     for language in LANGUAGES {
-        let mut owner = Owner::start(language, &json!(["slow", quick]), None);
+        let mut owner = Owner::start(language, &json!(["slow", quick]), USUAL);
         owner.program.wait_for("waits for the gate");
         // A task that is already stopping, because its key was removed, counts too.
         owner.files.write("keys", &json!([quick, "new"]));
@@ -112,7 +141,7 @@ fn a_partition_is_released_only_when_its_tasks_have_ended() {
 #[test]
 fn an_error_stops_the_tasks_and_closes_the_socket_although_the_process_lives_on() {
     for language in LANGUAGES {
-        let mut owner = Owner::start(language, &json!([7]), None);
+        let mut owner = Owner::start(language, &json!([7]), USUAL);
         owner.program.wait_for("start 7");
         owner.send(&json!({"type": "error", "message": "anything"}));
         assert_eq!(owner.reply(), None);
@@ -124,7 +153,7 @@ fn an_error_stops_the_tasks_and_closes_the_socket_although_the_process_lives_on(
 #[test]
 fn a_healthy_program_keeps_saying_that_it_is_alive() {
     for language in LANGUAGES {
-        let mut owner = Owner::start(language, &json!([]), Some(1));
+        let mut owner = Owner::start(language, &json!([]), Settings { watchdog: Some(1), ..USUAL });
         for _ in 0..3 {
             assert_eq!(owner.reply(), Some(json!({"type": "alive", "within_seconds": 1})));
         }
@@ -135,7 +164,8 @@ fn a_healthy_program_keeps_saying_that_it_is_alive() {
 #[test]
 fn python_stops_tasks_that_miss_a_cancellation_or_wait_for_a_thread() {
     let [python, _] = LANGUAGES;
-    let owner = Owner::start(python, &json!(["slow", "deaf"]), None);
+    let settings = Settings { cleanup_time: 0.5, ..USUAL };
+    let owner = Owner::start(python, &json!(["slow", "deaf"]), settings);
     owner.program.wait_for("waits for the gate");
     owner.program.wait_for("start deaf");
     owner.files.write("keys", &json!(["slow", "queued"]));
@@ -147,4 +177,18 @@ fn python_stops_tasks_that_miss_a_cancellation_or_wait_for_a_thread() {
     owner.program.wait_for_error("task 'deaf' has not ended");
     owner.program.wait_for("stop deaf");
     assert_eq!(count(&owner.program.stdout(), "queued call runs"), 0);
+}
+
+/// Each of these loads keeps a thread. In Node, nothing could ever end such a wait.
+#[test]
+fn python_starts_no_more_loads_while_four_hang() {
+    let [python, _] = LANGUAGES;
+    let settings = Settings { threads: 8, constants: &[("LOAD_TIMEOUT", 0.5)], ..USUAL };
+    let owner = Owner::start(python, &json!([]), settings);
+    owner.files.write("keys", &json!(["late"]));
+    owner.program.wait_for_error("4 loads hang, so no more start until one ends");
+    assert!(count(&owner.program.stdout(), "waits for the gate") <= 4);
+
+    owner.files.open_gate();
+    owner.program.wait_for("start late");
 }

@@ -1,0 +1,223 @@
+//! One table of scenarios for both files, so that they cannot drift apart.
+
+use std::collections::BTreeSet;
+
+use n_and_i::Key;
+use n_and_i_test_support::eventually;
+use serde_json::{Value, json};
+
+use super::scripted::Owner;
+use super::{LANGUAGES, PARTITIONS, QUICK_RETRIES, Settings, USUAL, count, running};
+
+/// Makes a test of each row, which runs the function of that name with each language. The program
+/// starts with an empty list of keys, and without partitions.
+macro_rules! scenarios {
+    ($($name:ident: $settings:expr,)*) => {
+        mod in_both_languages {
+            use super::*;
+            $(
+                #[test]
+                fn $name() {
+                    for language in LANGUAGES {
+                        super::$name(&mut Owner::connect(language, &json!([]), $settings));
+                    }
+                }
+            )*
+        }
+    };
+}
+
+/// Only gains and retries cause a load.
+const NO_RELOADS: Settings = Settings { reload_every: 600.0, ..QUICK_RETRIES };
+
+scenarios! {
+    a_gain_starts_from_a_load_that_began_after_it: NO_RELOADS,
+    gains_that_arrive_together_share_a_load: NO_RELOADS,
+    a_partition_that_is_lost_during_its_load_starts_nothing: NO_RELOADS,
+    a_partition_is_reported_while_it_waits_for_a_failing_load: NO_RELOADS,
+    a_partition_is_reported_while_over_half_of_its_tasks_fail: QUICK_RETRIES,
+    a_failing_reload_is_not_reported: QUICK_RETRIES,
+    an_older_exec_gets_no_reports: Settings { features: "", ..QUICK_RETRIES },
+    early_returns_cause_one_warning_and_no_report: QUICK_RETRIES,
+    slow_starts_delay_neither_the_watchdog_nor_a_release: Settings { watchdog: Some(1), ..USUAL },
+    a_hung_load_times_out: Settings { constants: &[("LOAD_TIMEOUT", 0.5)], ..USUAL },
+    a_task_that_outlasts_the_cleanup_time_is_named: Settings { cleanup_time: 0.1, ..USUAL },
+    an_invalid_key_is_skipped_unless_all_are_invalid: USUAL,
+    keys_of_another_type_are_logged_and_taken: USUAL,
+}
+
+fn set_keys(owner: &Owner, keys: &Value) {
+    owner.files.write("keys", keys);
+}
+
+fn wait_until_running(owner: &Owner, keys: &[&str]) {
+    let expected: BTreeSet<_> = keys.iter().map(ToString::to_string).collect();
+    eventually("the right tasks run", || (running(&owner.program, 1) == expected).then_some(()));
+}
+
+fn wait_for_starts(owner: &Owner, key: &str, starts: usize) {
+    eventually("the task restarts", || (owner.starts(key) >= starts).then_some(()));
+}
+
+/// Returns keys of one partition that begin with `prefix`.
+fn keys_of(partition: i32, prefix: &str, length: usize) -> Vec<String> {
+    let keys = (0..u32::MAX).map(|number| format!("{prefix}-{number}"));
+    keys.filter(|key| key.as_str().partition_among(PARTITIONS) == partition).take(length).collect()
+}
+
+fn a_gain_starts_from_a_load_that_began_after_it(owner: &mut Owner) {
+    set_keys(owner, &json!(["late", 0, 1]));
+    owner.gain([0]);
+    owner.program.wait_for("waits for the gate");
+    // The key 1 is deleted, and then its partition arrives, while a load that has it is under way.
+    // The next loads fail, so that they cannot stop a wrong task before it shows.
+    set_keys(owner, &json!([1.5]));
+    owner.gain([1, 2]);
+    // This release shows that the program has read the gains.
+    owner.lose(2);
+    owner.files.open_gate();
+    owner.program.wait_for("start 0 ");
+    assert_eq!(owner.starts("1"), 0);
+    assert_eq!(owner.next("failed")["partition"], 1);
+
+    set_keys(owner, &json!([0, 6]));
+    wait_until_running(owner, &["0", "6"]);
+    assert_eq!(owner.starts("1"), 0);
+}
+
+fn gains_that_arrive_together_share_a_load(owner: &mut Owner) {
+    set_keys(owner, &json!(["traced", 0, 1, 2, 3, 4]));
+    // With only a few lines, the program would read them all before a load could begin anyway.
+    owner.gain((0..50).rev());
+    wait_until_running(owner, &["traced", "0", "1", "2", "3", "4"]);
+    assert_eq!(count(&owner.program.stdout(), "load begins"), 1);
+}
+
+fn a_partition_that_is_lost_during_its_load_starts_nothing(owner: &mut Owner) {
+    set_keys(owner, &json!(["late", 0, 1]));
+    owner.gain([0, 1]);
+    owner.program.wait_for("waits for the gate");
+    owner.lose(0);
+    owner.files.open_gate();
+    owner.program.wait_for("start 1 ");
+    assert_eq!(owner.starts("0"), 0);
+}
+
+fn a_partition_is_reported_while_it_waits_for_a_failing_load(owner: &mut Owner) {
+    set_keys(owner, &json!([1.5]));
+    owner.gain([3]);
+    // `exec` needs three reports.
+    for _ in 0..3 {
+        let report = owner.next("failed");
+        assert_eq!(report["partition"], 3);
+        assert!(report["error"].as_str().unwrap().contains("a key is 1.5"), "{report}");
+    }
+    set_keys(owner, &json!([3]));
+    assert_eq!(owner.next("recovered"), json!({"type": "recovered", "partition": 3}));
+    owner.program.wait_for("start 3 ");
+}
+
+fn a_partition_is_reported_while_over_half_of_its_tasks_fail(owner: &mut Owner) {
+    let failing = keys_of(0, "fails", 2);
+    set_keys(owner, &json!([failing[0], 0]));
+    owner.gain([0, 1]);
+    wait_for_starts(owner, &failing[0], 5);
+    assert_eq!(owner.lose(1), [Value::Null; 0], "half is not over half");
+
+    set_keys(owner, &json!([failing[0], failing[1], 0]));
+    let report = owner.next("failed");
+    assert_eq!(report["partition"], 0);
+    assert!(report["error"].as_str().unwrap().contains("a bad account"), "{report}");
+
+    set_keys(owner, &json!([failing[0], 0]));
+    assert_eq!(owner.next("recovered"), json!({"type": "recovered", "partition": 0}));
+}
+
+fn a_failing_reload_is_not_reported(owner: &mut Owner) {
+    set_keys(owner, &json!([0]));
+    owner.gain([0]);
+    owner.program.wait_for("start 0 ");
+    set_keys(owner, &json!([1.5]));
+    let failures = || count(&owner.program.stderr(), "loading keys failed");
+    eventually("loads keep failing", || (failures() >= 4).then_some(()));
+    assert_eq!(owner.lose(0), [Value::Null; 0]);
+}
+
+fn an_older_exec_gets_no_reports(owner: &mut Owner) {
+    set_keys(owner, &json!(["fails"]));
+    owner.gain(0..PARTITIONS);
+    wait_for_starts(owner, "fails", 5);
+    assert_eq!(owner.lose(0), [Value::Null; 0]);
+}
+
+fn early_returns_cause_one_warning_and_no_report(owner: &mut Owner) {
+    set_keys(owner, &json!(["returns", "returns-too"]));
+    owner.gain(0..PARTITIONS);
+    owner.program.wait_for_error("returned early");
+    wait_for_starts(owner, "returns", 5);
+    wait_for_starts(owner, "returns-too", 5);
+    assert_eq!(count(&owner.program.stderr(), "returned early"), 1);
+    assert_eq!(owner.lose(0), [Value::Null; 0]);
+}
+
+/// All starts together would take 40 seconds.
+fn slow_starts_delay_neither_the_watchdog_nor_a_release(owner: &mut Owner) {
+    let mut keys = keys_of(0, "blocks", 2000);
+    keys.push(keys_of(1, "last", 1).remove(0));
+    set_keys(owner, &json!(keys));
+    owner.gain([0]);
+    owner.program.wait_for("start blocks");
+    // Discard the replies so far, so that the next one was sent among the starts.
+    owner.gain([2]);
+    owner.lose(2);
+    owner.next("alive");
+    owner.lose(0);
+
+    // This task is behind all others in the queue.
+    owner.gain([1]);
+    owner.program.wait_for("start last");
+    assert_eq!(running(&owner.program, 1).len(), 1, "no task outlives the release");
+    assert!(count(&owner.program.stdout(), "start blocks") < 2000);
+}
+
+fn a_hung_load_times_out(owner: &mut Owner) {
+    set_keys(owner, &json!(["late"]));
+    owner.gain([0]);
+    owner.program.wait_for_error("load timed out after 0.5 s");
+    set_keys(owner, &json!([0]));
+    owner.program.wait_for("start 0 ");
+}
+
+fn a_task_that_outlasts_the_cleanup_time_is_named(owner: &mut Owner) {
+    set_keys(owner, &json!(["slow"]));
+    owner.gain(0..PARTITIONS);
+    owner.program.wait_for("waits for the gate");
+    set_keys(owner, &json!([]));
+    owner.program.wait_for_error("task 'slow' has not ended");
+}
+
+fn an_invalid_key_is_skipped_unless_all_are_invalid(owner: &mut Owner) {
+    set_keys(owner, &json!([0, null, 1]));
+    owner.gain(0..PARTITIONS);
+    owner.program.wait_for_error("invalid keys are skipped: a key is ");
+    wait_until_running(owner, &["0", "1"]);
+
+    set_keys(owner, &json!([null]));
+    owner.program.wait_for_error("loading keys failed");
+    set_keys(owner, &json!([0, 1, 2]));
+    wait_until_running(owner, &["0", "1", "2"]);
+    assert_eq!(count(&owner.program.stdout(), "stop"), 0);
+}
+
+fn keys_of_another_type_are_logged_and_taken(owner: &mut Owner) {
+    set_keys(owner, &json!([1]));
+    owner.gain(0..PARTITIONS);
+    wait_until_running(owner, &["1"]);
+    // An empty list has no type, and must not hide the change.
+    set_keys(owner, &json!([]));
+    wait_until_running(owner, &[]);
+    set_keys(owner, &json!(["2"]));
+    wait_until_running(owner, &["2"]);
+    let error = owner.program.wait_for_error("keys changed from integers to strings");
+    assert!(error.contains("convert the keys in load"), "{error}");
+}
