@@ -97,7 +97,7 @@ pub(crate) fn install_crypto_provider() {
 
 #[cfg(test)]
 mod tests {
-    use n_and_i_store_tests::damage::{assert_hides_password, search};
+    use n_and_i_lease_table_tests::damage::{assert_hides_password, search};
 
     use super::*;
 

@@ -49,11 +49,11 @@ mod replication;
 mod run;
 mod scenario;
 mod server;
-#[cfg(test)]
-mod stack;
 #[cfg(feature = "proptest")]
 mod strategy;
 mod tasks;
+#[cfg(test)]
+mod tests;
 mod timeline;
 mod world;
 

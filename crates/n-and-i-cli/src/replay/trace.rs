@@ -132,7 +132,7 @@ impl Row {
 
 #[cfg(test)]
 mod tests {
-    use n_and_i_store_tests::damage::search;
+    use n_and_i_lease_table_tests::damage::search;
 
     use super::*;
 

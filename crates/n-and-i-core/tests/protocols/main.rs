@@ -1,9 +1,8 @@
 //! The state machines of pairs and of partitions, through their public interfaces.
 
 mod budget;
-mod contract;
 mod effort;
 mod no_std;
+mod pairs;
 mod partitions;
-mod rules;
 mod values;

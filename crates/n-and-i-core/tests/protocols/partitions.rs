@@ -25,13 +25,13 @@ mod worker;
 
 use std::time::Duration;
 
-use n_and_i_store_tests::world::{Faults, INTERVAL, Size, World, seeds};
+use n_and_i_lease_table_tests::world::{Faults, INTERVAL, Size, World, seeds};
 
 use crate::effort::short_or_full;
 
 type Subject = Option<n_and_i_core::partitions::Table>;
 
-n_and_i_store_tests::store_tests!(Subject);
+n_and_i_lease_table_tests::store_tests!(Subject);
 
 /// Runs random groups under faults, and checks that they recover. `is_sure` says whether the
 /// registry detects data loss.

@@ -249,7 +249,7 @@ fn moved_to(error: &RedisError, asked: &ConnectionAddr) -> Option<ConnectionAddr
 
 #[cfg(test)]
 mod tests {
-    use n_and_i_store_tests::damage::search;
+    use n_and_i_lease_table_tests::damage::search;
 
     use super::*;
 

@@ -337,7 +337,7 @@ async fn authenticate(
 
 #[cfg(test)]
 mod tests {
-    use n_and_i_store_tests::damage::search;
+    use n_and_i_lease_table_tests::damage::search;
 
     use super::*;
 

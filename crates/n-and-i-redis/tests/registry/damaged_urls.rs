@@ -1,7 +1,7 @@
 //! The URLs of servers and of sentinels, damaged or with an unescaped password.
 
+use n_and_i_lease_table_tests::damage::{assert_hides_password, search};
 use n_and_i_redis::Locator;
-use n_and_i_store_tests::damage::{assert_hides_password, search};
 
 /// Each URL's text before its password, and after the `@`.
 const URLS: &[(&str, &str)] = &[

@@ -1,4 +1,4 @@
-//! The adapter on real runtimes, threads and processes. The driver's own suite is `tests/stack`.
+//! The adapter on real runtimes, threads and processes. The driver's own suite is `tests/driver`.
 
 mod example;
 mod run_each;

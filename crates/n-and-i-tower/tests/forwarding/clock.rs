@@ -1,4 +1,4 @@
-//! Virtual time for tests on real sockets. The gRPC tests in `tests/forwarding` use it too.
+//! Virtual time for tests on real sockets. The gRPC tests in `tests/grpc` use it too.
 //!
 //! Neither of Tokio's clocks suits these tests. On the real one, a stall of the machine expires
 //! leases and the layer's fixed timeouts, such as one second for a ping. The paused one jumps to

@@ -11,7 +11,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 /// Its macro writes tests into the packages that call it.
-const WRITES_TESTS: &str = "tests/stores/src/lib.rs";
+const WRITES_TESTS: &str = "tests/lease-table/src/lib.rs";
 
 /// Returns the files in a directory and below it, without build output.
 fn files(directory: &Path) -> Vec<PathBuf> {

@@ -9,9 +9,9 @@ use std::time::Duration;
 use n_and_i::scripts::{self, Call};
 use n_and_i::{Config, Group, ServerTime, WorkerId};
 use n_and_i_core::partitions::{Answer, Notes, PartitionSet, Request, Says, Table, Terms};
-use n_and_i_store_tests::histories::{self, Rollout};
-use n_and_i_store_tests::world::{self, Store, World, seeds};
-use n_and_i_store_tests::{arbitrary, store_tests};
+use n_and_i_lease_table_tests::histories::{self, Rollout};
+use n_and_i_lease_table_tests::world::{self, Store, World, seeds};
+use n_and_i_lease_table_tests::{arbitrary, store_tests};
 use n_and_i_test_support::{RedisServer, advice_request};
 use redis::Connection;
 

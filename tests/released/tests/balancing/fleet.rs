@@ -11,7 +11,7 @@ use n_and_i_test_support::{Process, RedisServer, TestDatabase, eventually};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::output::{
+use super::output::{
     Job, Limits, Snapshot, assert_exclusive, latest_owners, longest_pause, most_at_once,
 };
 

@@ -1,4 +1,4 @@
-//! Starts a replica and sends it requests. The tests of several releases include this file.
+//! Starts a replica and sends it requests.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use n_and_i_test_support::{Process, eventually};
 
-use crate::message::Message;
+use crate::http::message::Message;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 

@@ -1,4 +1,4 @@
-//! Parses the HTTP messages of the samples and of replicas. The tests of several releases include this file.
+//! Parses the HTTP messages of the samples and of replicas.
 
 use std::io::{BufRead, BufReader, Read};
 

@@ -1,5 +1,4 @@
-//! Plays a released replica to which requests are forwarded. The tests of several releases include
-//! this file.
+//! Plays a released replica to which requests are forwarded.
 
 use std::io::Write;
 use std::net::{TcpListener, TcpStream};
@@ -8,7 +7,7 @@ use std::thread;
 
 use n_and_i_test_support::unique_name;
 
-use crate::message::Message;
+use crate::http::message::Message;
 
 /// The header that tells the attempts of one request from those of others.
 const CALL: &str = "x-call";

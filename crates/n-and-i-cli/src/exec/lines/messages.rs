@@ -136,7 +136,7 @@ fn excerpt(text: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use n_and_i_store_tests::damage::search;
+    use n_and_i_lease_table_tests::damage::search;
 
     use super::*;
 

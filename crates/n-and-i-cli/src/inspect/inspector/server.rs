@@ -147,7 +147,7 @@ fn numbers(version: &str) -> Option<[u32; 3]> {
 
 #[cfg(test)]
 mod tests {
-    use n_and_i_store_tests::damage::search;
+    use n_and_i_lease_table_tests::damage::search;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use n_and_i_core::ServerTime;
 use n_and_i_core::partitions::{Answer, Notes, Request, Table, Terms, ViewReply, ViewRequest};
-use n_and_i_store_tests::world::{Faults, INTERVAL, Order, Store, World, seeds};
+use n_and_i_lease_table_tests::world::{Faults, INTERVAL, Order, Store, World, seeds};
 
 use crate::effort::short_or_full;
 

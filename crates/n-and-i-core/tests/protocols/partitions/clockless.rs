@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use n_and_i_core::partitions::{Answer, Request, Table, Terms};
 use n_and_i_core::{ServerTime, WorkerId};
-use n_and_i_store_tests::world::{Faults, INTERVAL, Size, Store, World, seeds};
+use n_and_i_lease_table_tests::world::{Faults, INTERVAL, Size, Store, World, seeds};
 
 /// The clock of every second worker is `SECONDS` ahead, starting with the second worker.
 #[derive(Default)]

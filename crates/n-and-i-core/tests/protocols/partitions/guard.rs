@@ -6,7 +6,7 @@ use std::time::Duration;
 use n_and_i_core::partitions::guard::{Blocked, Check, Guard, Progress, Step};
 use n_and_i_core::partitions::{Answer, Era, Request, Says, Table};
 use n_and_i_core::{Instant, ServerTime, WorkerId};
-use n_and_i_store_tests::world::{INTERVAL, terms};
+use n_and_i_lease_table_tests::world::{INTERVAL, terms};
 
 const WORKER: WorkerId = WorkerId::from_u128(1 << 64);
 

@@ -5,8 +5,8 @@ use n_and_i_core::partitions::{
     Answer, InvalidNote, Note, Notes, Renewed, Request, Says, Table, ViewRequest,
 };
 use n_and_i_core::{ServerTime, WorkerId};
-use n_and_i_store_tests::damage::search;
-use n_and_i_store_tests::world::terms;
+use n_and_i_lease_table_tests::damage::search;
+use n_and_i_lease_table_tests::world::terms;
 
 const WORKER: WorkerId = WorkerId::from_u128(7);
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use n_and_i_store_tests::world::{INTERVAL, World};
+use n_and_i_lease_table_tests::world::{INTERVAL, World};
 
 use crate::effort::short_or_full;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use n_and_i_core::partitions::{Answer, Machine, Output, PartitionSet, Request, Table, Terms};
 use n_and_i_core::{Instant, ServerTime, WorkerId};
-use n_and_i_store_tests::world::{INTERVAL, terms};
+use n_and_i_lease_table_tests::world::{INTERVAL, terms};
 
 /// The pause between the requests of an impatient worker. It is well below every margin.
 pub(super) const STEP: Duration = Duration::from_millis(5);

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use n_and_i_core::partitions::{Answer, InvalidTable, PartitionSet, Request, Says, Table, Terms};
 use n_and_i_core::{ServerTime, WorkerId};
-use n_and_i_store_tests::damage::{Damage, search};
-use n_and_i_store_tests::world::{Faults, INTERVAL, Store, World, terms};
+use n_and_i_lease_table_tests::damage::{Damage, search};
+use n_and_i_lease_table_tests::world::{Faults, INTERVAL, Store, World, terms};
 
 use crate::effort::short_or_full;
 

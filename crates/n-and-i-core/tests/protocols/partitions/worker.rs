@@ -14,7 +14,7 @@ use n_and_i_core::partitions::{
 };
 use n_and_i_core::placement::Planning;
 use n_and_i_core::{Instant, ServerTime, WorkerId};
-use n_and_i_store_tests::world::{INTERVAL, Store, terms};
+use n_and_i_lease_table_tests::world::{INTERVAL, Store, terms};
 
 use super::balancing::WithNotes;
 

@@ -148,7 +148,7 @@ async fn count_cluster_replicas(
 
 #[cfg(test)]
 mod tests {
-    use n_and_i_store_tests::damage::search;
+    use n_and_i_lease_table_tests::damage::search;
 
     use super::*;
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use n_and_i_core::placement::{Diagnostic, Unit};
-use n_and_i_store_tests::world::Random;
+use n_and_i_lease_table_tests::world::Random;
 
 use super::group::Group;
 use crate::effort::short_or_full;

@@ -2,7 +2,7 @@
 
 use n_and_i_core::placement::Load;
 use n_and_i_core::placement::planner::{self, Outcome, Partition, Worker};
-use n_and_i_store_tests::world::Random;
+use n_and_i_lease_table_tests::world::Random;
 
 #[derive(Clone, Debug)]
 pub(super) struct Group {

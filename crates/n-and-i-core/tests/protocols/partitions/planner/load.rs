@@ -1,7 +1,7 @@
 //! Smoothing and encoding of loads.
 
 use n_and_i_core::placement::Load;
-use n_and_i_store_tests::world::{Random, seeds};
+use n_and_i_lease_table_tests::world::{Random, seeds};
 
 #[test]
 fn the_half_life_is_two_periods_however_often_load_is_sampled() {

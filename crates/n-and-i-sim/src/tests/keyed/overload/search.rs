@@ -1,0 +1,55 @@
+//! The tests that run the overload simulation over many seeds.
+
+use super::case::{Case, Trigger};
+use super::simulate;
+use crate::tests::search::{search, seeds};
+
+#[test]
+fn service_returns_after_every_trigger() {
+    let Some(coverage) = search(1..=4, 10_000, |seed, _| simulate(&Case::generate(seed))) else {
+        return;
+    };
+    let events = [
+        "overloaded calls",
+        "cancelled calls",
+        "updates in doubt",
+        "shared loads",
+        "conflicts",
+        "reports of failing work",
+        "queries that outlast their call",
+        "saves that land after a timeout",
+        "seconds with a stranded connection",
+    ];
+    for name in Trigger::ALL.map(Trigger::recovery).into_iter().chain(events) {
+        assert!(coverage.get(name) > Some(&0), "the search never reached {name:?}");
+    }
+}
+
+/// Shows that each trigger alone is strong enough to start an outage.
+#[test]
+#[ignore = "long search"]
+fn each_broken_variant_without_a_call_limit_is_caught() {
+    for trigger in Trigger::ALL {
+        let expected = match trigger {
+            Trigger::LockedRow => "no service beside a locked row",
+            _ => "no recovery",
+        };
+        let cases = (1..=120).map(Case::generate);
+        let mut cases =
+            cases.filter(|case| matches!(case.triggers[..], [(only, _)] if only == trigger));
+        let is_caught = cases.any(|case| {
+            let run = simulate(&Case { limits_calls: false, shares_loads: false, ..case });
+            println!("{trigger:?}, seed {}: {:?}", case.seed, run.violation);
+            run.violation.is_some_and(|violation| violation.contains(expected))
+        });
+        assert!(is_caught, "{trigger:?} is not caught as {expected:?}");
+    }
+}
+
+#[test]
+fn a_seed_determines_the_run() {
+    for seed in seeds(2, 1..=2) {
+        let case = Case::generate(seed);
+        assert!(simulate(&case) == simulate(&case), "SEED={seed}");
+    }
+}

@@ -1,1 +1,0 @@
-//! The forwarding layer with clients and servers that we did not write. See the folder `tests`.

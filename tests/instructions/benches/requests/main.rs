@@ -1,0 +1,119 @@
+//! Counts the user-space instructions of requests, rebalances and outages, and fails if one exceeds
+//! its budget. `.ci/run instructions` runs this program:
+//!
+//! ```sh
+//! cargo bench --profile release -p n-and-i-instructions --bench requests
+//! ```
+//!
+//! Add `-- read` to count only the operations with that word in their name. The budgets are for the
+//! release profile, which users build with. The workspace's profile for benchmarks hides costs.
+
+mod group;
+mod http;
+mod keyed;
+mod outage;
+mod partitions;
+mod permits;
+
+use std::process::ExitCode;
+
+use n_and_i_instructions::Operation;
+
+/// [`Operation::budget`] says how to set a budget.
+const OPERATIONS: [Operation; 13] = [
+    Operation {
+        name: "wait-among-25",
+        run: || partitions::wait_for_loads(25),
+        repetitions: 25 * partitions::REQUESTS_PER_PARTITION,
+        budget: 12_200,
+        baseline: None,
+    },
+    Operation {
+        name: "wait-among-251",
+        run: || partitions::wait_for_loads(251),
+        repetitions: 251 * partitions::REQUESTS_PER_PARTITION,
+        budget: 12_500,
+        baseline: Some("wait-among-25"),
+    },
+    Operation {
+        name: "first-read",
+        run: keyed::first_read,
+        repetitions: keyed::KEYS,
+        budget: 31_700,
+        baseline: None,
+    },
+    Operation {
+        name: "warm-read",
+        run: keyed::warm_read,
+        repetitions: keyed::KEYS,
+        budget: 1_000,
+        baseline: None,
+    },
+    Operation {
+        name: "update",
+        run: keyed::update,
+        repetitions: keyed::KEYS,
+        budget: 23_400,
+        baseline: None,
+    },
+    Operation {
+        name: "http-plain-axum",
+        run: http::plain_axum,
+        repetitions: http::REQUESTS,
+        budget: 15_300,
+        baseline: None,
+    },
+    Operation {
+        name: "http-local",
+        run: http::local,
+        repetitions: http::REQUESTS,
+        budget: 22_900,
+        baseline: Some("http-plain-axum"),
+    },
+    Operation {
+        name: "http-forwarded",
+        run: http::forwarded,
+        repetitions: http::REQUESTS,
+        budget: 87_700,
+        baseline: Some("http-plain-axum"),
+    },
+    Operation {
+        name: "rebalance",
+        run: partitions::rebalance,
+        repetitions: partitions::MOVED,
+        budget: 38_500,
+        baseline: None,
+    },
+    Operation {
+        name: "permits-among-25",
+        run: || permits::wait_through_join(25),
+        repetitions: permits::PERMITS,
+        budget: 11_000,
+        baseline: None,
+    },
+    Operation {
+        name: "permits-among-251",
+        run: || permits::wait_through_join(251),
+        repetitions: permits::PERMITS,
+        budget: 25_200,
+        baseline: Some("permits-among-25"),
+    },
+    Operation {
+        name: "outage-of-100",
+        run: || outage::save_late(100),
+        repetitions: 100,
+        budget: 266_000,
+        baseline: None,
+    },
+    Operation {
+        name: "outage-of-1000",
+        run: || outage::save_late(1_000),
+        repetitions: 1_000,
+        budget: 256_000,
+        baseline: Some("outage-of-100"),
+    },
+];
+
+fn main() -> ExitCode {
+    n_and_i_instructions::run(&OPERATIONS, env!("CARGO_TARGET_TMPDIR"))
+}

@@ -1,0 +1,313 @@
+//! Checks that the SQL lease function and the core's reference table give the same answers to the
+//! same requests at the same times, under faults of workers, network and server.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use futures_lite::future::block_on;
+use n_and_i::{Config, Group, Registry as _, ServerTime, WorkerId};
+use n_and_i_core::partitions::{
+    Answer, Note, Notes, Phase, Request, Table, Terms, ViewReply, ViewRequest, ViewVersion,
+};
+use n_and_i_lease_table_tests::histories::{self, Rollout};
+use n_and_i_lease_table_tests::world::{self, Random, Store, World, seeds};
+use n_and_i_lease_table_tests::{arbitrary, store_tests};
+use n_and_i_postgres::PostgresRegistry;
+use n_and_i_test_support::advice_request;
+use sqlx::{Connection as _, PgConnection, PgPool};
+
+use super::upgrade::RELEASED_SCHEMA;
+use super::{Database, ask, execute};
+
+/// A store that sends each request to both the reference table and PostgreSQL, and compares the
+/// answers. The test dictates the server's time and id. If `MIXED`, release 601fc46 serves some
+/// workers, and answers are not compared.
+struct Both<const MIXED: bool = false> {
+    rollout: Rollout,
+    table: Option<Table>,
+    notes: Notes,
+    versions: Versions,
+    /// Chooses the view requests, the same ones in every run.
+    random: Random,
+    /// Whether the released functions are installed.
+    is_released: bool,
+    pool: PgPool,
+    /// Sets the time before each request. A pool would add two round trips for its pings.
+    clock: PgConnection,
+    registry: PostgresRegistry,
+    _database: Database,
+}
+
+/// The expression with which the functions read the clock. `install` replaces it.
+const CLOCK: &str = "date_part('epoch', clock_timestamp()) * 1000000";
+const SERVER: &str = "
+    CREATE OR REPLACE FUNCTION n_and_i.server_1() RETURNS text LANGUAGE sql AS $$
+        SELECT test_server FROM test_state $$";
+
+/// Installs a schema whose clock and server id the test sets.
+async fn install(pool: &PgPool, schema: &str) {
+    let schema = schema.replace(CLOCK, "(SELECT test_micros FROM test_state)");
+    // Keep the registry from upgrading these functions to ones with the real clock.
+    let schema = schema.replace("DECLARE\n", "DECLARE -- schema_revision CONSTANT int := 999\n");
+    assert!(!schema.contains("clock_timestamp"));
+    execute(pool, &format!("{schema}{SERVER}")).await;
+}
+
+type Subject = Both;
+
+store_tests!(Subject);
+
+impl<const MIXED: bool> Default for Both<MIXED> {
+    fn default() -> Self {
+        block_on(async {
+            let database = Database::new();
+            let pool = database.pool(1);
+            let state = "CREATE UNLOGGED TABLE test_state AS SELECT 0::bigint AS test_micros, '' AS test_server";
+            execute(&pool, state).await;
+            let registry = PostgresRegistry::connect(&pool).await.unwrap();
+            install(&pool, PostgresRegistry::SCHEMA).await;
+            Self {
+                rollout: Rollout::default(),
+                table: None,
+                notes: Notes::default(),
+                versions: Versions::default(),
+                random: Random(1),
+                is_released: false,
+                pool,
+                clock: PgConnection::connect(&database.url()).await.unwrap(),
+                registry,
+                _database: database,
+            }
+        })
+    }
+}
+
+fn group(terms: Terms) -> Group {
+    let config = Config::new("both", Duration::from_millis(terms.interval_millis.into())).unwrap();
+    let config = config.with_partitions(i32::try_from(terms.partitions).unwrap()).unwrap();
+    config.with_worker_name("w").unwrap().group().clone()
+}
+
+/// Maps the view versions of the SQL and of the reference to each other. Their values differ, but
+/// must correspond one to one.
+#[derive(Default)]
+struct Versions {
+    in_sql: HashMap<ViewVersion, ViewVersion>,
+    in_rust: HashMap<ViewVersion, ViewVersion>,
+}
+
+impl Versions {
+    fn translate(&mut self, rust: &mut ViewVersion, sql: ViewVersion) {
+        assert_eq!(self.in_rust.entry(sql).or_insert(*rust), rust, "the SQL missed a change");
+        *rust = *self.in_sql.entry(*rust).or_insert(sql);
+    }
+}
+
+impl<const MIXED: bool> Both<MIXED> {
+    /// Sets the time and the server id that the functions see.
+    fn set_server(&mut self, at: ServerTime, server: u128) {
+        let set = sqlx::query("UPDATE test_state SET test_micros = $1, test_server = $2");
+        let set = set.bind(i64::try_from(at.as_micros()).unwrap()).bind(format!("s{server}"));
+        block_on(set.execute(&mut self.clock)).unwrap();
+    }
+
+    /// Follows some lease requests with a view request. Notes may be outdated.
+    fn view_request(&mut self, after: &Request) -> Option<ViewRequest> {
+        let text = self.random.pick(&["", "address=a:1", r#" o'clock \ "é" "#]);
+        let note = Note::new(1 + self.random.below(after.number + 1), text).unwrap();
+        match self.random.below(24) {
+            0 | 1 => Some(ViewRequest::Publish { worker: after.worker, note }),
+            2 | 3 => Some(ViewRequest::Read),
+            4 => Some(ViewRequest::Version),
+            8 | 9 => {
+                let workers = [after.worker].repeat(self.random.pick(&[0, 1]));
+                Some(ViewRequest::ReadChanges { era: after.era?, token: after.token, workers })
+            }
+            5..=7 => {
+                let seed = self.random.below(1 << 32);
+                advice_request(&mut self.notes, self.table.as_ref(), after, seed)
+            }
+            _ => None,
+        }
+    }
+
+    fn compare_view(&mut self, terms: Terms, request: &ViewRequest, at: ServerTime) {
+        let mut expected = self.notes.answer(self.table.as_ref(), request, at);
+        let mut found = block_on(self.registry.view(&group(terms), request.clone())).unwrap();
+        match (&mut expected, &mut found) {
+            (ViewReply::Version(rust), ViewReply::Version(sql)) => {
+                self.versions.translate(rust, *sql);
+            }
+            (ViewReply::View(rust), ViewReply::View(sql))
+            | (ViewReply::Changes { view: rust, .. }, ViewReply::Changes { view: sql, .. }) => {
+                self.versions.translate(&mut rust.version, sql.version);
+                for worker in rust.workers.iter_mut().chain(&mut sql.workers) {
+                    // The reference stores no names. A leaving worker's target is unused: only the
+                    // SQL resets it.
+                    worker.name = None;
+                    worker.target.take_if(|_| worker.phase == Phase::Leaving);
+                }
+            }
+            _ => {}
+        }
+        assert_eq!(found, expected, "{request:?} at {at}: {:#?}", self.table);
+    }
+}
+
+impl<const MIXED: bool> Store for Both<MIXED> {
+    type State = (Option<Table>, Notes, String);
+
+    fn answer(
+        &mut self,
+        terms: Terms,
+        request: &Request,
+        at: ServerTime,
+        server: Option<u128>,
+    ) -> Answer {
+        let before = self.table.clone();
+        let mut expected =
+            Table::answer_by_server_clock(&mut self.table, terms, request, at, server);
+        self.notes.annotate(self.table.as_ref(), request.worker, &mut expected);
+        // Workers share the functions, so each one installs its version when it starts.
+        if MIXED
+            && request.era.is_none()
+            && self.rollout.is_released(request.worker) != self.is_released
+        {
+            self.is_released = !self.is_released;
+            let schema = if self.is_released { RELEASED_SCHEMA } else { PostgresRegistry::SCHEMA };
+            // Otherwise the registry would bypass the released functions.
+            let entry_points =
+                "DROP FUNCTION IF EXISTS n_and_i.annotate_1, n_and_i.serve_renewal_1";
+            block_on(execute(&self.pool, entry_points));
+            block_on(install(&self.pool, schema));
+        }
+        self.set_server(at, server.unwrap());
+        let found = block_on(self.registry.lease(&group(terms), request.clone()));
+        let found = found.unwrap_or_else(|error| panic!("{error}: {request:?} {before:#?}"));
+        if !MIXED {
+            if let (Answer::Renewed(found), Answer::Renewed(expected)) = (&found, &mut expected) {
+                self.versions.translate(expected.version.as_mut().unwrap(), found.version.unwrap());
+            }
+            assert_eq!(found, expected, "{request:?} at {at}: {before:#?}");
+            if let Some(request) = self.view_request(request) {
+                self.compare_view(terms, &request, at);
+            }
+        }
+        found
+    }
+
+    /// The released functions may serve any worker, and a real worker gets no plan from them.
+    fn can_steer(&mut self, _: WorkerId) -> bool {
+        !MIXED
+    }
+
+    fn state(&mut self) -> Self::State {
+        let sql = "SELECT json_build_object('groups', (SELECT coalesce(json_agg(row), '[]') FROM n_and_i.groups_1 AS row),
+            'workers', (SELECT coalesce(json_agg(row), '[]') FROM n_and_i.workers_1 AS row))::text";
+        (self.table.clone(), self.notes.clone(), block_on(ask(&self.pool, sql)))
+    }
+
+    fn go_back(&mut self, (table, notes, rows): &Self::State) {
+        self.notes.clone_from(notes);
+        self.table.clone_from(table);
+        for table in ["groups", "workers"] {
+            // Skip the trigger that marks restored rows. It would start a new era after every
+            // rollback, and so hide a mistake in any other check for data loss.
+            let sql = format!(
+                "SET LOCAL session_replication_role = replica;
+                DELETE FROM n_and_i.{table}_1; INSERT INTO n_and_i.{table}_1
+                SELECT * FROM json_populate_recordset(NULL::n_and_i.{table}_1, $${rows}$$::json -> '{table}')"
+            );
+            block_on(execute(&self.pool, &sql));
+        }
+    }
+}
+
+#[test]
+fn the_function_and_the_table_come_to_the_same() {
+    // The database always notices when it has lost data.
+    histories::misbehave::<Both>(4, 100, |_| true);
+}
+
+#[test]
+fn groups_on_other_terms_come_to_the_same_too() {
+    histories::change_terms::<Both>();
+}
+
+#[test]
+fn scattered_partitions_come_to_the_same_too() {
+    histories::lose_scattered::<Both>();
+}
+
+#[test]
+fn a_claim_that_comes_back_from_the_past_is_noticed() {
+    histories::go_back_to_a_claim::<Both>();
+}
+
+#[test]
+fn stamps_never_repeat() {
+    histories::write_stamps(|both: &mut Subject, request, at| {
+        both.set_server(at, 1);
+        block_on(both.registry.view(&group(world::terms(12)), request.clone())).unwrap()
+    });
+}
+
+#[test]
+fn arbitrary_requests_get_the_same_answers() {
+    arbitrary::requests::<Both>(3, false);
+}
+
+#[test]
+fn workers_on_random_terms_get_the_same_answers() {
+    seeds(1).for_each(|seed| World::<Both>::mix_terms(seed, 60));
+}
+
+#[test]
+fn an_upgrade_and_a_rollback_cause_no_pause() {
+    histories::upgrade_and_roll_back::<Both<true>>();
+}
+
+#[test]
+#[ignore = "long search"]
+fn workers_drain_and_resume_beside_released_ones() {
+    histories::drain_during_a_rollout::<Both<true>>();
+}
+
+#[test]
+fn a_vacancy_does_not_hide_that_the_last_member_drained() {
+    histories::drain_beside_a_vacancy::<Both>();
+}
+
+#[test]
+#[ignore = "long search"]
+fn mixed_versions_stay_exclusive_under_faults() {
+    histories::misbehave::<Both<true>>(1, 60, |_| true);
+}
+
+#[test]
+fn a_new_group_deletes_other_tables_only_after_a_day() {
+    let both = Subject::default();
+    for (name, seconds, left) in [("a", 1_000, "a"), ("b", 4_600, "ab"), ("c", 88_000, "bc")] {
+        let start = format!(
+            "UPDATE test_state SET test_micros = {seconds}000000;
+            SELECT n_and_i.renew_1('{name}', 5000, 1, gen_random_uuid(), 1, '', 0, 0)"
+        );
+        block_on(execute(&both.pool, &start));
+        let names = "SELECT string_agg(name, '' ORDER BY name) FROM n_and_i.groups_1";
+        assert_eq!(block_on(ask(&both.pool, names)), left);
+    }
+}
+
+#[test]
+fn a_member_above_its_target_takes_the_fast_path_only_with_a_plan() {
+    let (mut both, at) = (Subject::default(), ServerTime::from_micros(1_800_000_000_000_000));
+    let Request { worker, era, revision, .. } = histories::owner_above_target(&mut both, at);
+    let era = era.unwrap();
+    for (number, is_planned, start) in [(20, true, "same "), (21, false, "ok ")] {
+        let renew = format!(
+            "SELECT n_and_i.serve_renewal_1('{{both}}', 5000, 12, '{worker}', {number}, '{era}', {revision}, 1, true, {is_planned})"
+        );
+        let reply: String = block_on(ask(&both.pool, &renew));
+        assert!(reply.starts_with(start), "{reply}");
+    }
+}

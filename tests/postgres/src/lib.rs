@@ -1,1 +1,0 @@
-//! An empty library: the tests are in `tests/`.

@@ -1,0 +1,12 @@
+//! What each release offered, stored and sent works with the current code. A module is named for the
+//! version that introduced what it tests. The changelog gives the commit of each version.
+#![cfg(unix)]
+
+mod balancing;
+mod http;
+mod v0_1_0;
+mod v0_1_1;
+mod v0_1_2;
+mod v0_1_3;
+mod v0_1_5;
+mod v0_1_6;
