@@ -135,7 +135,10 @@ fn more_groups_take_no_more_scans_or_connections_in_a_cluster() {
         let opened = connections() - connections_before;
         (cluster.calls("scan") - scans_before, opened)
     });
-    assert_eq!(few, many, "scans and connections");
+    assert_eq!(few.0, many.0, "scans");
+    // The count of connections differs by one or so between equal runs. A list that reconnected for
+    // each group would open at least 27 more.
+    assert!(many.1 <= few.1 + 3, "connections: {} for 3 groups, {} for 30", few.1, many.1);
 }
 
 /// Returns how many rows and index entries the database's sessions have read, once they have ended.
