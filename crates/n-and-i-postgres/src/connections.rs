@@ -6,7 +6,14 @@
 //! that the next request connects afresh.
 
 mod abandoned;
+pub(crate) mod database_url;
+mod dialer;
 mod replacement;
+pub(crate) mod startup;
+pub(crate) mod template;
+pub(crate) mod tls;
+#[cfg(feature = "_rustls")]
+mod tunnel;
 
 use std::future::pending;
 use std::pin::Pin;
@@ -22,12 +29,12 @@ use sqlx::postgres::PgRow;
 use sqlx::{Error, PgConnection};
 
 use crate::TARGET;
-use crate::dialer::Dialer;
 use crate::error::text;
-use crate::template::Template;
 use crate::timeout::within;
 use abandoned::{Abandoned, InFlight};
+use dialer::Dialer;
 use replacement::{Attempt, Replacement};
+use template::Template;
 
 /// How long an unused spare connection stays open.
 const SPARE_TIMEOUT: Duration = Duration::from_mins(1);

@@ -5,10 +5,11 @@ use std::fmt::Write;
 
 use n_and_i::RegistrationError;
 use n_and_i::partitions::{ViewReply, ViewRequest};
-use n_and_i_store_tests::damage::samples::{ANSWERS, VIEW_REPLIES};
-use n_and_i_store_tests::damage::{assert_hides_password, search};
+use n_and_i_lease_table_tests::damage::samples::{ANSWERS, VIEW_REPLIES};
+use n_and_i_lease_table_tests::damage::{assert_hides_password, search};
 
-use crate::{DatabaseUrl, request, view};
+use crate::DatabaseUrl;
+use crate::registry::{request, view};
 
 /// A group with eight partitions and two members.
 const VIEW: &str = "ab-17/3/9 5000 8 1800000001000000 1800000000900000 1 02 01 1800000009000000 250 9 c\n\

@@ -33,38 +33,26 @@
 mod connections;
 #[cfg(test)]
 mod damage_tests;
-mod database_url;
-mod dialer;
 mod error;
-mod limits;
-mod probe;
 mod registry;
-mod request;
-mod route;
 mod schema;
-mod startup;
 #[cfg(feature = "storage")]
 mod storage;
-mod template;
 mod timeout;
-mod tls;
 mod transaction;
-#[cfg(feature = "_rustls")]
-mod tunnel;
 mod url;
-mod view;
 
 #[doc(hidden)]
 pub use crate::url::IgnoredParameter;
 pub use crate::url::{SettingOrigin, UrlError, parse_url, server_address};
-pub use database_url::DatabaseUrl;
+pub use connections::database_url::DatabaseUrl;
+pub use connections::tls::open_connection;
 pub use error::ConnectError;
 pub use registry::PostgresRegistry;
 /// The sqlx version that this crate uses. A pool that you pass in must come from the same version.
 pub use sqlx;
 #[cfg(feature = "storage")]
 pub use storage::{PostgresKey, PostgresStorage};
-pub use tls::open_connection;
 
 /// The target of every event of n-and-i.
 const TARGET: &str = "n_and_i";

@@ -4,9 +4,13 @@ mod by_url;
 mod check;
 mod check_group;
 mod eras;
+mod limits;
 mod outdated;
+mod probe;
+pub(crate) mod request;
 mod send;
 mod setup;
+pub(crate) mod view;
 mod views;
 
 use std::convert::Infallible;
@@ -23,11 +27,11 @@ use sqlx::PgPool;
 use sqlx::postgres::PgConnectOptions;
 
 use crate::connections::Connections;
+use crate::connections::startup::{RETRY, retry_while_transient};
+use crate::connections::template::Template;
 use crate::error::ConnectError;
-use crate::startup::{RETRY, retry_while_transient};
-use crate::template::Template;
 use crate::timeout::{STEP, within};
-use crate::{TARGET, limits, request, schema};
+use crate::{TARGET, schema};
 use eras::SeenEras;
 
 /// A [`Registry`] in a PostgreSQL database, for groups that share by partitions.

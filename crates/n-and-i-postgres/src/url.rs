@@ -11,6 +11,7 @@ mod encryption;
 mod error;
 mod ignored;
 mod password_file;
+pub(crate) mod route;
 mod service_file;
 mod settings;
 mod syntax;
@@ -24,10 +25,10 @@ use url::Url;
 
 pub use error::{SettingOrigin, UrlError};
 pub use ignored::IgnoredParameter;
+use route::Route;
 use settings::{Setting, Settings};
 
 use crate::TARGET;
-use crate::route::Route;
 
 /// Parses `postgres://user:password@host:5432/database?sslmode=verify-full` without connecting.
 ///

@@ -68,31 +68,38 @@
 //! and retried with backoff; [`Handle::last_error`] returns the latest error. The feature `metrics`
 //! adds metrics.
 
-mod config;
-mod keyed;
-mod legacy;
-mod log_target;
-mod ownership;
-pub mod pairs;
-mod registry;
-mod reports;
+// The modules in layers, from the top down. No module imports from a layer above its own.
+
+// What a service may add to a worker.
 mod routing;
+mod state;
+mod tasks;
+
+// The loops that run the user's work.
 mod run;
-mod runtime;
-pub mod scripts;
-mod shards;
-#[doc(hidden)]
-pub mod store;
-mod telemetry;
+
+// The drivers, and what they share with the user's code.
 mod worker;
 
+// Log events and metrics.
+mod telemetry;
+
+// What a worker owns, and what its work reports.
+mod ownership;
+mod reports;
+
+// The interface to a store, the in-memory store, and the scripts for Redis.
+pub mod pairs;
+mod registry;
+pub mod scripts;
+
+// What every layer may use.
+mod config;
+mod legacy;
+mod log_target;
+mod runtime;
+
 pub use config::{Config, ConfigError, Group, Key, Pairs, Partitions, Terms};
-#[doc(hidden)]
-pub use keyed::batcher;
-pub use keyed::{
-    KeyRefused, KeyedState, MemoryStorage, Save, SaveError, StateError, Storage, StorageFault,
-    Watch,
-};
 pub use legacy::partitions_of;
 pub use n_and_i_core::partitions;
 #[doc(inline)]
@@ -106,6 +113,8 @@ pub use n_and_i_core::{
 pub use ownership::Supervisor;
 pub use ownership::{Change, DrainWindow, Lease, Partition, Reason, Task};
 #[doc(hidden)]
+pub use registry::store;
+#[doc(hidden)]
 pub use registry::wire;
 pub use registry::{
     BoxError, IdempotencyKey, LeaseStore, LookupError, MemoryCounters, MemoryRegistry, Moved,
@@ -113,9 +122,14 @@ pub use registry::{
 };
 pub use reports::{Failure, FailureReport, Load};
 pub use routing::{Gateway, Owner, Permit, gateway};
-pub use run::{ReloadError, Reloader, TaskSource};
 pub use runtime::{Runtime, boot_time};
-pub use shards::{Shard, ShardError, Shards};
+#[doc(hidden)]
+pub use state::batcher;
+pub use state::{
+    KeyRefused, KeyedState, MemoryStorage, Save, SaveError, Shard, ShardError, Shards, StateError,
+    Storage, StorageFault, Watch,
+};
+pub use tasks::{ReloadError, Reloader, TaskSource};
 #[doc(hidden)]
 pub use telemetry::plain::PlainDuration;
 pub use worker::{DrainError, Handle, Peers, Status, WorkerState, discover, random_worker_id};

@@ -9,15 +9,12 @@
 //! | `run` | lease, so every change restarts all work |
 //! | `run_each` | partition |
 //! | `run_singleton` | group, built on `run_each` |
-//! | `run_tasks` | task, built on `run_each` |
+//! | `run_tasks` | task, built on `run_each`, in the module `tasks` |
 
-mod backoff;
-mod budget;
+pub(crate) mod backoff;
+pub(crate) mod budget;
 mod detached;
-mod outcome;
+pub(crate) mod outcome;
 mod run_each;
 mod run_lease;
 mod run_singleton;
-mod run_tasks;
-
-pub use run_tasks::{ReloadError, Reloader, TaskSource};

@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use n_and_i_test_support::TestDatabase;
 
-const SOURCE: &str = include_str!("../../../n-and-i/src/keyed/storage.rs");
+const SOURCE: &str = include_str!("../../../n-and-i/src/state/keyed/storage.rs");
 const TABLE: &str =
     "CREATE TEMPORARY TABLE accounts (id bigint PRIMARY KEY, balance bigint, version bigint)";
 

@@ -3,9 +3,9 @@
 use sqlx::postgres::PgPoolOptions;
 
 use super::PostgresRegistry;
-use crate::database_url::DatabaseUrl;
+use crate::connections::database_url::DatabaseUrl;
+use crate::connections::template::Template;
 use crate::error::ConnectError;
-use crate::template::Template;
 
 impl PostgresRegistry {
     /// Connects like [`connect`](Self::connect), for a service that has no pool of this sqlx

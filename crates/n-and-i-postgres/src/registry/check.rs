@@ -3,9 +3,9 @@
 use sqlx::PgConnection;
 
 use super::PostgresRegistry;
+use super::probe::probe;
 use super::setup::inspect;
 use crate::error::ConnectError;
-use crate::probe::probe;
 use crate::timeout::{STEP, within};
 
 impl PostgresRegistry {

@@ -4,11 +4,11 @@ use n_and_i::partitions::{Request, Says};
 use n_and_i::{Group, RegistrationError, WorkerId};
 use sqlx::AssertSqlSafe;
 
-use super::PostgresRegistry;
 use super::send::finish;
+use super::{PostgresRegistry, limits, request};
+use crate::error;
 use crate::timeout::{STEP, within};
 use crate::transaction::dry_run;
-use crate::{error, limits, request};
 
 impl PostgresRegistry {
     /// Checks that the database can store this group's name, prefix and interval. Changes nothing.

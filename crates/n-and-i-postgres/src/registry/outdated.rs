@@ -5,7 +5,7 @@
 
 use n_and_i::Group;
 
-use crate::request::{literal, stored_name};
+use super::request::{literal, stored_name};
 use crate::transaction::LOCK_TIMEOUT;
 
 /// Returns statements that hide a silence of up to one interval from the renewal that follows them.

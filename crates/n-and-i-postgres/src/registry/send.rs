@@ -8,13 +8,13 @@ use n_and_i::{Group, RegistrationError};
 use sqlx::postgres::PgRow;
 use sqlx::{Error, Row};
 
-use super::{PostgresRegistry, TARGET, outdated, setup};
+use super::probe::verify;
+use super::request::{Format, statement};
+use super::{PostgresRegistry, TARGET, limits, outdated, setup};
 use crate::connections::Checkout;
-use crate::probe::verify;
-use crate::request::{Format, statement};
+use crate::error;
 use crate::timeout::{STEP, within};
 use crate::transaction::{LOCAL_COMMIT, READ_COMMITTED};
-use crate::{error, limits};
 
 /// A second column for a basic request: whether the schema can now serve annotated ones. Unlike a
 /// failed attempt, it costs no round trip and leaves no error in the server's log.

@@ -3,8 +3,8 @@
 use sqlx::{AssertSqlSafe, PgConnection, Row};
 
 use super::TARGET;
+use super::probe::probe;
 use crate::error::{self, ConnectError};
-use crate::probe::probe;
 use crate::schema;
 use crate::transaction::LOCAL_COMMIT;
 

@@ -6,12 +6,12 @@ use n_and_i::partitions::{View, ViewReply, ViewRequest};
 use n_and_i::{Group, RegistrationError, boot_time, wire};
 use sqlx::{AssertSqlSafe, PgConnection, Row};
 
-use super::{KIND, PostgresRegistry};
-use crate::probe::verify;
-use crate::request::Format;
+use super::probe::verify;
+use super::request::Format;
+use super::{KIND, PostgresRegistry, limits, view};
+use crate::error;
 use crate::timeout::{STEP, within};
 use crate::transaction::{LOCAL_COMMIT, LOCK_TIMEOUT, READ_COMMITTED, REQUIRE_PRIMARY};
-use crate::{error, limits, view};
 
 impl PostgresRegistry {
     /// Reads a group's view on your own connection, for tools that inspect a database. Returns

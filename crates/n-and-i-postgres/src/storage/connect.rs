@@ -15,10 +15,10 @@ use super::setup::{self, Prepared};
 use super::table::Table;
 use super::{CONCURRENCY, PostgresKey, PostgresStorage, slots};
 use crate::connections::Connections;
-use crate::database_url::DatabaseUrl;
+use crate::connections::database_url::DatabaseUrl;
+use crate::connections::startup::retry_while_transient;
+use crate::connections::template::Template;
 use crate::error::ConnectError;
-use crate::startup::retry_while_transient;
-use crate::template::Template;
 
 /// The most keys in one statement. The reply to so many saves fits into a socket's buffer, so the
 /// server can commit even if the client has frozen.

@@ -10,10 +10,10 @@ use super::table::fetch;
 use super::{load, save};
 use crate::TARGET;
 use crate::connections::Connections;
+use crate::connections::startup::RETRY;
 use crate::error::{ConnectError, is_transient, text};
-use crate::request::literal;
+use crate::registry::request::literal;
 use crate::schema::LOCK;
-use crate::startup::RETRY;
 use crate::timeout::{STEP, within};
 
 /// PostgreSQL would cut a longer name short, so that two names could mean one table.

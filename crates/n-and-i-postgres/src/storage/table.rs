@@ -9,10 +9,10 @@ use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, Error, PgConnection};
 
 use super::failure::Failure;
+use crate::connections::startup::RETRY;
 use crate::connections::{Checkout, Connections};
 use crate::error::{is_disconnect, is_statement_error, is_transient};
-use crate::request::literal;
-use crate::startup::RETRY;
+use crate::registry::request::literal;
 use crate::timeout::{STEP, within};
 
 /// Starts each message. The server gives up before the client does, so that no session is left

@@ -13,10 +13,10 @@ use std::{env, fs};
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 
 use super::error::{SettingOrigin, UrlError};
+use super::route::{Identity, Route, Trust, Tunnel};
 use super::server_address;
 use super::settings::{Setting, Settings};
 use crate::TARGET;
-use crate::route::{Identity, Route, Trust, Tunnel};
 
 /// Sets the TLS mode, the root certificate and the client's certificate.
 pub(super) fn configure(

@@ -1,6 +1,9 @@
 //! A registry inside one process. It adds a clock and a lock to the [`Store`] of each group, which
 //! makes all decisions.
 
+mod counters;
+pub mod store;
+
 use std::collections::HashMap;
 use std::fmt;
 use std::future::ready;
@@ -13,7 +16,9 @@ use n_and_i_core::{HandOff, HandOffReply, Left, ServerTime, WorkerId};
 use crate::config::Group;
 use crate::registry::{Registered, RegistrationError, Registry, Request, wire};
 use crate::runtime::boot_time;
-use crate::store::{Refusal, Registration, Store};
+use store::{Refusal, Registration, Store};
+
+pub use counters::MemoryCounters;
 
 /// The server id that [`Store`] compares between requests, to detect a failover that may have lost
 /// writes. It is constant, because process memory is never rolled back.

@@ -4,25 +4,25 @@ use std::time::Duration;
 
 /// Exponential backoff, from a second up to a minute. [`with_jitter`] makes that up to 90 seconds.
 #[derive(Clone, Copy, Default, Debug)]
-pub(super) struct Backoff {
+pub(crate) struct Backoff {
     /// The next delay is two to this power, in seconds.
     attempts: u8,
 }
 
 impl Backoff {
     /// The longest delay. Work that runs for this long has recovered, which resets its backoff.
-    pub(super) const MAX: Duration = Duration::from_secs(60);
+    pub(crate) const MAX: Duration = Duration::from_secs(60);
 
     /// Records that the work has ended after running for `duration`. If that was at least
     /// [`MAX`](Self::MAX), the delays start again at a second.
-    pub(super) fn ran_for(&mut self, duration: Duration) {
+    pub(crate) fn ran_for(&mut self, duration: Duration) {
         if duration >= Self::MAX {
             self.attempts = 0;
         }
     }
 
     /// Returns the delay before the next attempt, and doubles it for the one after.
-    pub(super) fn next_delay(&mut self) -> Duration {
+    pub(crate) fn next_delay(&mut self) -> Duration {
         let delay = Duration::from_secs(1 << self.attempts).min(Self::MAX);
         // Stop counting at the longest delay, or the shift above would overflow in the end.
         if delay < Self::MAX {
@@ -35,7 +35,7 @@ impl Backoff {
 /// Adds less than half of `delay`, to stagger the restarts of work that failed together. `seed`
 /// alone determines the addition, so the caller must vary it, for example by passing the
 /// partition's number.
-pub(super) fn with_jitter(delay: Duration, seed: u32) -> Duration {
+pub(crate) fn with_jitter(delay: Duration, seed: u32) -> Duration {
     const STEPS: u32 = 16;
     delay + delay * (seed % STEPS) / (2 * STEPS)
 }

@@ -12,21 +12,21 @@ use std::task::{Context, Poll};
 /// Limits how many futures one poll of a loop serves, by counting their polls since the last
 /// refill.
 #[derive(Default)]
-pub(super) struct Budget(AtomicUsize);
+pub(crate) struct Budget(AtomicUsize);
 
 impl Budget {
     /// The number of futures that one poll of a loop may serve.
-    pub(super) const POLLS: usize = 128;
+    pub(crate) const POLLS: usize = 128;
 
     /// Restores the whole budget. Returns how much was spent since the previous refill.
-    pub(super) fn refill(&self) -> usize {
+    pub(crate) fn refill(&self) -> usize {
         self.0.swap(0, Ordering::Relaxed)
     }
 
     /// Spends `polls`. If that exceeds the budget, asks to be polled again and returns `Pending`. A
     /// `FuturesUnordered` whose futures wake themselves like this stops polling the others, so the
     /// whole loop yields.
-    pub(super) fn poll_spend(&self, cx: &Context<'_>, polls: usize) -> Poll<()> {
+    pub(crate) fn poll_spend(&self, cx: &Context<'_>, polls: usize) -> Poll<()> {
         let spent_before = self.0.fetch_add(polls, Ordering::Relaxed);
         if spent_before + polls <= Self::POLLS {
             return Poll::Ready(());

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// How one run of the user's work ended.
-pub(super) enum WorkOutcome<E> {
+pub(crate) enum WorkOutcome<E> {
     Returned(Result<(), E>),
     /// Holds the description of the panic.
     Panicked(String),
@@ -16,7 +16,7 @@ pub(super) enum WorkOutcome<E> {
 impl<E: Display> WorkOutcome<E> {
     /// Converts what `catch_unwind` returned for the work. `None` means that the work missed its
     /// deadline, and so has no result.
-    pub(super) fn new(caught: Option<std::thread::Result<Result<(), E>>>) -> Self {
+    pub(crate) fn new(caught: Option<std::thread::Result<Result<(), E>>>) -> Self {
         match caught {
             Some(Ok(result)) => Self::Returned(result),
             Some(Err(panic)) => Self::Panicked(describe_panic(&*panic)),
@@ -25,7 +25,7 @@ impl<E: Display> WorkOutcome<E> {
     }
 
     /// Describes the error or the panic, if any.
-    pub(super) fn failure(&self) -> Option<String> {
+    pub(crate) fn failure(&self) -> Option<String> {
         match self {
             Self::Returned(Err(error)) => Some(error.to_string()),
             Self::Panicked(description) => Some(description.clone()),
@@ -36,13 +36,13 @@ impl<E: Display> WorkOutcome<E> {
 
 /// Calls `drop_work`, which drops the user's future, and catches a panic in its destructor. The
 /// panic hook still reports that panic, but it does not bring down the other work in the loop.
-pub(super) fn cancel(drop_work: impl FnOnce()) {
+pub(crate) fn cancel(drop_work: impl FnOnce()) {
     _ = catch_unwind(AssertUnwindSafe(drop_work));
 }
 
 /// Returns the message of a caught panic. `panic!` throws a `&str` for a literal, and a `String`
 /// for a formatted message.
-pub(super) fn describe_panic(panic: &(dyn Any + Send)) -> String {
+pub(crate) fn describe_panic(panic: &(dyn Any + Send)) -> String {
     let message = panic.downcast_ref::<&str>().copied();
     let message = message.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
     format!("panicked: {}", message.unwrap_or("without a message"))

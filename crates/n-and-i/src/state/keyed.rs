@@ -39,7 +39,7 @@ use futures_util::FutureExt;
 use crate::config::Key;
 use crate::ownership::Partition;
 use crate::reports::Load;
-use crate::shards::{Shard, ShardError, Shards};
+use crate::state::shards::{Shard, ShardError, Shards};
 use crate::worker::Handle;
 use backend::Backend;
 use health::StorageHealth;

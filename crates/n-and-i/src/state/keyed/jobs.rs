@@ -26,7 +26,7 @@ use super::storage::{KeyRefused, Storage};
 use super::table::{Deferred, KeySlot, KeyedTenure};
 use super::turns::Turn;
 use crate::runtime::{Time, first_of, yield_now};
-use crate::shards::ShardError;
+use crate::state::shards::ShardError;
 use crate::telemetry::storage::Operation;
 
 /// How many idle keys are unloaded before other work gets its turn.

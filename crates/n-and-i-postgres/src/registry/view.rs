@@ -9,7 +9,7 @@ use n_and_i::partitions::{
 use n_and_i::{Group, ServerTime, WorkerId, wire};
 use sqlx::Error;
 
-use crate::request::{Format, literal, partitions, stored_name};
+use super::request::{Format, literal, partitions, stored_name};
 
 // The columns that `view/read.sql` selects from a schema with notes.
 const VERSION: &str = "n_and_i.version_1(mine.era, mine.shape, mine.token, mine.note_stamp, mine.free || mine.unknown)";

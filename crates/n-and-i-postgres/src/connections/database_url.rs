@@ -5,9 +5,9 @@ use std::fmt;
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{Error, PgConnection};
 
+use super::tls;
 use crate::error::is_wrong_password;
-use crate::route::Route;
-use crate::tls;
+use crate::url::route::Route;
 use crate::url::{IgnoredParameter, ParsedUrl, Plus, UrlError, database_name, server_address};
 
 /// A checked URL of a database, which can open any number of connections.

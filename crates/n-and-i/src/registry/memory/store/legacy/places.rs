@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use n_and_i_core::{Reply, ServerTime, Stamp, WorkerId};
 
 use crate::config::Terms;
-use crate::store::pairs::expiry::{interval_at, kept_until};
-use crate::store::pairs::hand_offs::LatestIntervals;
+use crate::registry::store::pairs::expiry::{interval_at, kept_until};
+use crate::registry::store::pairs::hand_offs::LatestIntervals;
 
 /// A model of the legacy script's Redis hash, which can be lost only as a whole. Deprecated with
 /// that protocol.

@@ -11,8 +11,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-use crate::route::{Trust, Tunnel};
-use crate::tls::MARKED_AS_CA;
+use crate::connections::tls::MARKED_AS_CA;
+use crate::url::route::{Trust, Tunnel};
 
 pub(super) fn client_config(tunnel: &Tunnel) -> Result<ClientConfig, BoxError> {
     let provider = Arc::new(crypto_provider());

@@ -9,7 +9,7 @@ use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use sqlx::{ConnectOptions, Error, PgConnection};
 
 use crate::error::{code, text};
-use crate::route::Route;
+use crate::url::route::Route;
 use crate::{TARGET, server_address};
 
 const CAUSE: &str = "a certificate has X.509 version 1, which rustls does not support";

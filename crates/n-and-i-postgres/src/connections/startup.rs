@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 
+use super::template::Template;
 use crate::TARGET;
 use crate::error::ConnectError;
-use crate::template::Template;
 
 /// How often a new attempt starts.
 pub(crate) const RETRY: Duration = Duration::from_secs(1);

@@ -148,7 +148,7 @@ mod tests {
         let of = |name: &str| {
             let config = Config::new(name, Duration::from_secs(1)).unwrap();
             let request = Request::new(WorkerId::from_u128(1), Says::Stays);
-            crate::limits::check(config.group())
+            crate::registry::limits::check(config.group())
                 .map(|()| statement(config.group(), &request, Format::Basic))
         };
         let statement = of(r#"o'clock\""#).unwrap();

@@ -11,10 +11,10 @@ use futures_lite::future::{Boxed, or};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions, Connection, Error, PgConnection, PgPool};
 
+use super::template::Template;
+use super::tls;
 use crate::error::is_too_many_connections;
-use crate::template::Template;
 use crate::timeout::STEP;
-use crate::tls;
 
 /// How long a handshake may take before a second connection looks for the cause.
 const DIAGNOSE_AFTER: Duration = Duration::from_millis(500);

@@ -9,9 +9,9 @@ use n_and_i::BoxError;
 use sqlx::PgPool;
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 
-use crate::database_url::DatabaseUrl;
+use super::database_url::DatabaseUrl;
 use crate::error::{ConnectError, is_wrong_password};
-use crate::route::Route;
+use crate::url::route::Route;
 
 type Prepare = dyn Fn(PgConnectOptions) -> Boxed<Result<Route, BoxError>> + Send + Sync;
 

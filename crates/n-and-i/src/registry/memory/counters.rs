@@ -5,9 +5,9 @@
 
 use n_and_i_core::{Failure, Reply, ServerTime, Stamp, Timing, WorkerId};
 
-use super::IdempotencyKey;
+use super::store::{Registration, Store};
 use crate::config::Terms;
-use crate::store::{Registration, Store};
+use crate::registry::IdempotencyKey;
 
 /// The counters of one group that shares by pairs, for testing your own driver of
 /// [`n_and_i_core::Machine`].

@@ -71,14 +71,14 @@ pub(super) mod tests {
     use super::*;
 
     /// Returns a startup message of protocol 3.0.
-    pub(in crate::tunnel) fn startup(database: &str) -> Vec<u8> {
+    pub(in crate::connections::tunnel) fn startup(database: &str) -> Vec<u8> {
         let body = format!("\0\x03\0\0user\0worker\0database\0{database}\0\0");
         let length = u32::try_from(body.len()).unwrap() + HEADER;
         [&length.to_be_bytes(), body.as_bytes()].concat()
     }
 
     fn entrance() -> Entrance {
-        let random = crate::tunnel::verifier::crypto_provider().secure_random;
+        let random = crate::connections::tunnel::verifier::crypto_provider().secure_random;
         Entrance::new("feeds", random, Duration::from_millis(50)).unwrap()
     }
 

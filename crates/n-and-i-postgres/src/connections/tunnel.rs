@@ -24,8 +24,8 @@ use rustls::pki_types::ServerName;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use sqlx::{Error, PgConnection};
 
-use crate::route::Tunnel;
 use crate::timeout::STEP;
+use crate::url::route::Tunnel;
 use entrance::Entrance;
 
 /// PostgreSQL's message `SSLRequest`: its length, and the code 80877103.
@@ -167,8 +167,8 @@ mod tests {
 
     use super::entrance::tests::startup;
     use super::*;
-    use crate::route::Trust;
     use crate::timeout::within;
+    use crate::url::route::Trust;
 
     type Socket = Async<TcpStream>;
 
