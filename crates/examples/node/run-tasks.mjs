@@ -23,6 +23,11 @@ const FAILURES_TO_REPORT = 3;
 // All tasks share this reason, because creating thousands of errors would delay a release.
 const ABORTED = AbortSignal.abort().reason;
 
+// One turn of the event loop starts tasks for this many seconds, and at most this many. Thousands at once could starve
+// the watchdog and the socket. With only one per turn, a busy program would take minutes to start its tasks.
+const TURN_TIME = 0.05;
+const STARTS_PER_TURN = 100;
+
 /** @typedef {number | bigint | string} Key */
 /**
  * @template K
@@ -98,6 +103,8 @@ class Worker {
   /** Ends the pause between two loads. */
   wakeLoader = new AbortController();
   lastTurn = Promise.resolve();
+  turnEnds = 0;
+  startsLeft = 0;
   hasLoggedReturn = false;
 
   /**
@@ -171,12 +178,16 @@ class Worker {
     }
   }
 
-  /**
-   * Starts one task per turn of the event loop. Thousands at once could starve the watchdog and the socket.
-   * @param {AbortSignal} signal Ends the wait early, so that a release does not wait for the queue.
-   */
+  /** @param {AbortSignal} signal Ends the wait early, so that a release does not wait for the queue. */
   async waitForTurn(signal) {
-    this.lastTurn = this.lastTurn.then(() => nextTurn());
+    this.lastTurn = this.lastTurn.then(async () => {
+      if (this.startsLeft === 0 || performance.now() >= this.turnEnds) {
+        await nextTurn();
+        this.turnEnds = performance.now() + 1000 * TURN_TIME;
+        this.startsLeft = STARTS_PER_TURN;
+      }
+      this.startsLeft -= 1;
+    });
     await Promise.race([this.lastTurn, once(signal, "abort")]);
   }
 

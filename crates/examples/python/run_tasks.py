@@ -14,6 +14,7 @@ import math
 import os
 import random
 import threading
+import time
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Generic, TypeVar
 
@@ -32,6 +33,11 @@ RECOVERY_TIME = 60
 # After this many errors in a row, a task or the load "keeps failing".
 FAILURES_TO_REPORT = 3
 MAX_HUNG_LOADS = 4
+
+# One turn of the event loop starts tasks for this many seconds, and at most this many. Thousands at once could starve
+# the watchdog and the socket. With only one per turn, a busy program would take minutes to start its tasks.
+TURN_TIME = 0.05
+STARTS_PER_TURN = 100
 
 log = logging.getLogger("n_and_i")
 
@@ -138,6 +144,7 @@ class _Worker(Generic[Key]):
         self.partitions: dict[int, _Partition[Key]] = {}
         self.has_gained = asyncio.Event()
         self.turns: asyncio.Queue[asyncio.Event] = asyncio.Queue()
+        self.turn_ends: float | None = None
         self.has_logged_return = False
 
     def handle(self, line: bytes) -> None:
@@ -193,15 +200,24 @@ class _Worker(Generic[Key]):
                     partition.reconcile(keys.get(partition.number, set()))
 
     async def wait_for_turn(self) -> None:
-        turn = asyncio.Event()
-        self.turns.put_nowait(turn)
-        await turn.wait()
+        while True:
+            turn = asyncio.Event()
+            self.turns.put_nowait(turn)
+            await turn.wait()
+            # The time counts from the turn's first start, because running tasks may have come before it.
+            if self.turn_ends is None:
+                self.turn_ends = time.monotonic() + TURN_TIME
+            if time.monotonic() < self.turn_ends:
+                return
 
     async def give_turns(self) -> None:
-        """Starts one task per turn of the event loop. Thousands at once could starve the watchdog and the socket."""
         while True:
-            turn = await self.turns.get()
-            turn.set()
+            for _ in range(STARTS_PER_TURN):
+                turn = await self.turns.get()
+                turn.set()
+                if self.turns.empty():
+                    break
+            self.turn_ends = None
             await asyncio.sleep(0)
 
     async def keep_alive(self, within: float) -> None:

@@ -8,6 +8,7 @@
 //! | `fails…` | raises an error |
 //! | `returns…` | returns at once |
 //! | `blocks…` | blocks the event loop for 20 ms when it starts |
+//! | `spins…` | blocks every turn of the event loop for 20 ms, and prints `a turn passes` |
 //! | `slow` | does not end until the file `gate` exists |
 //! | `hangs` | blocks the event loop until `gate` exists |
 //! | `late` | a load that has read this key does not return until `gate` exists |

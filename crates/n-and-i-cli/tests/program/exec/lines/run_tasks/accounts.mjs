@@ -2,7 +2,7 @@
 
 import { once } from "node:events";
 import { existsSync, readFileSync } from "node:fs";
-import { setTimeout as sleep } from "node:timers/promises";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import { runTasks } from "../../../../../../examples/node/run-tasks.mjs";
 
 const block = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
@@ -29,6 +29,11 @@ async function work(key, { signal, token }) {
     if (String(key).startsWith("fails") || existsSync("broken")) throw new Error("a bad account");
     if (String(key).startsWith("returns")) return;
     if (String(key).startsWith("blocks")) block();
+    while (String(key).startsWith("spins") && !signal.aborted) {
+      console.log("a turn passes");
+      block();
+      await nextTurn();
+    }
     while (key === "hangs" && !existsSync("gate")) block();
     if (key === "slow") await waitForGate();
     if (!signal.aborted) await once(signal, "abort");

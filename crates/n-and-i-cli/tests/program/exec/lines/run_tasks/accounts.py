@@ -39,6 +39,10 @@ async def work(key: int | str, token: int) -> None:
             return
         if str(key).startswith("blocks"):
             block()
+        while str(key).startswith("spins"):
+            print("a turn passes", flush=True)
+            block()
+            await asyncio.sleep(0)
         if key == "hangs":
             wait_for_gate()
         if key == "slow":

@@ -40,6 +40,7 @@ scenarios! {
     an_older_exec_gets_no_reports: Settings { features: "", ..QUICK_RETRIES },
     early_returns_cause_one_warning_and_no_report: QUICK_RETRIES,
     slow_starts_delay_neither_the_watchdog_nor_a_release: Settings { watchdog: Some(1), ..USUAL },
+    a_busy_task_does_not_hold_up_the_starts: NO_RELOADS,
     a_hung_load_times_out: Settings { constants: &[("LOAD_TIMEOUT", 0.5)], ..USUAL },
     a_task_that_outlasts_the_cleanup_time_is_named: Settings { cleanup_time: 0.1, ..USUAL },
     an_invalid_key_is_skipped_unless_all_are_invalid: USUAL,
@@ -178,6 +179,23 @@ fn slow_starts_delay_neither_the_watchdog_nor_a_release(owner: &mut Owner) {
     owner.program.wait_for("start last");
     assert_eq!(running(&owner.program, 1).len(), 1, "no task outlives the release");
     assert!(count(&owner.program.stdout(), "start blocks") < 2000);
+}
+
+fn a_busy_task_does_not_hold_up_the_starts(owner: &mut Owner) {
+    let mut keys = keys_of(0, "quick", 200);
+    keys.extend(keys_of(1, "spins", 1));
+    set_keys(owner, &json!(keys));
+    owner.gain([1]);
+    owner.program.wait_for("a turn passes");
+    owner.gain([0]);
+    let starts = || count(&owner.program.stdout(), "start quick");
+    eventually("all tasks start", || (starts() == 200).then_some(()));
+
+    let lines = owner.program.stdout();
+    let first = lines.iter().position(|line| line.starts_with("start quick")).unwrap();
+    let last = lines.iter().rposition(|line| line.starts_with("start quick")).unwrap();
+    let turns = count(&lines[first..last], "a turn passes");
+    assert!(turns < 100, "the starts took {turns} turns");
 }
 
 fn a_hung_load_times_out(owner: &mut Owner) {
