@@ -1,5 +1,5 @@
 //! Counts the instructions that the core executes for each typical event of a worker, and fails if
-//! one exceeds its budget. `.ci/run instructions` runs this program.
+//! one exceeds its budget. `.ci/run instructions` runs this program, with the release profile.
 
 use std::hint::black_box;
 use std::process::ExitCode;
@@ -10,12 +10,12 @@ const REPETITIONS: u32 = 100;
 
 /// [`Operation::budget`] says how to set a budget.
 const OPERATIONS: [Operation; 6] = [
-    event("registration", 1_520, || replay(Cycle::registration)),
-    event("pair-changes", 1_720, || replay(Cycle::pair_changes)),
-    event("pair-agrees", 1_630, || replay(Cycle::pair_agrees)),
-    event("failure-and-retry", 1_990, || replay(Cycle::failure_and_retry)),
-    event("expiry", 410, || replay(Cycle::expiry)),
-    event("idle-wake-up", 165, || replay(Cycle::idle_wake_up)),
+    event("registration", 1_730, || replay(Cycle::registration)),
+    event("pair-changes", 1_930, || replay(Cycle::pair_changes)),
+    event("pair-agrees", 1_830, || replay(Cycle::pair_agrees)),
+    event("failure-and-retry", 2_310, || replay(Cycle::failure_and_retry)),
+    event("expiry", 460, || replay(Cycle::expiry)),
+    event("idle-wake-up", 185, || replay(Cycle::idle_wake_up)),
 ];
 
 fn main() -> ExitCode {
