@@ -3,7 +3,7 @@
 //! The tests form a table. A [`Row`] is a fault with its expected effects. A column is a set of
 //! [`Subject`]s, each a client on a runtime, that must behave alike. One subject of each column
 //! runs each row, once with [single calls](probe) and once with a [group of workers](workers). Each
-//! such run is a test of its own. `README.md` is generated from the same expectations.
+//! such run is a test of its own.
 
 mod endpoint;
 mod executor;
@@ -16,17 +16,15 @@ mod rows;
 mod several;
 mod site;
 mod subject;
-mod table;
 mod tls;
 mod workers;
 
+use std::env;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
-use std::{env, fs};
 
-use libtest_mimic::{Arguments, Failed, Trial};
+use libtest_mimic::{Arguments, Trial};
 use n_and_i::Config;
 use n_and_i_test_support::Sharing;
 
@@ -56,7 +54,6 @@ fn main() {
     trials.extend(of_membership("pairs", &pairs));
     let partitions = pairs.with_partitions(PARTITIONS).expect("a good number");
     trials.extend(of_membership("partitions", &partitions));
-    trials.push(Trial::test("README.md says what is asserted", page_is_current));
     libtest_mimic::run(&arguments, trials).exit();
 }
 
@@ -120,19 +117,4 @@ fn of_membership<S: Sharing>(sharing: &str, config: &Config<S>) -> Vec<Trial> {
     let subjects: Vec<_> = each_once().filter(|subject| subject.client != Client::Memory).collect();
     trials.push(scenario(name, move || membership::together(&config, &subjects)));
     trials
-}
-
-fn page_is_current() -> Result<(), Failed> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md");
-    let page = table::page();
-    if env::var_os("UPDATE_DOCS").is_some() {
-        fs::write(&path, page)?;
-        return Ok(());
-    }
-    if fs::read_to_string(&path).unwrap_or_default() == page {
-        return Ok(());
-    }
-    Err("README.md differs from what is asserted. To regenerate it: \
-         UPDATE_DOCS=1 cargo test -p n-and-i-redis-clients-tests --test redis-clients -- README.md"
-        .into())
 }

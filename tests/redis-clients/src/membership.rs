@@ -11,16 +11,6 @@ use crate::registry::AnyRegistry;
 use crate::subject::{Client, Subject};
 use crate::workers::join_one;
 
-/// The name and description of each change, in the order in which they happen. After each, the
-/// running workers must own all tasks.
-pub(crate) const CHANGES: [(&str, &str); 5] = [
-    ("settle", "three workers start"),
-    ("join", "a fourth starts"),
-    ("replace", "a new one starts, then another is told to stop"),
-    ("leave", "one is told to stop"),
-    ("crash", "one vanishes without a word"),
-];
-
 /// A group of workers, which use one subject (a client on a runtime) or several.
 struct Group<S: Sharing> {
     members: Members<S>,
@@ -91,7 +81,8 @@ impl<S: Sharing> Group<S> {
     }
 }
 
-/// Runs a group in which all workers use this subject through each of the `CHANGES`.
+/// Runs a group in which all workers use this subject through each change of membership. After
+/// each, the running workers must own all tasks.
 pub(crate) fn alone<S: Sharing>(config: &Config<S>, subject: &Subject) {
     let site = (subject.client != Client::Memory).then(|| OneServer::new(&[]));
     let mut group = Group::new(config, &[*subject], site.as_ref());

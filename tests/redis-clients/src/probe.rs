@@ -26,7 +26,7 @@ const UNANSWERED_INTERVAL: Duration = Duration::from_secs(5);
 /// Makes the row's calls while the server is broken, and compares the results with the row's
 /// expectation.
 pub(crate) fn probe<S: Site>(row: &Row<S>, subject: &Subject) {
-    let (expected, _) = row.expected_of(subject);
+    let (expected, deviation) = row.expected_of(subject);
     let is_unanswered = row.expected.allows(Class::GivenUp);
     let interval = if is_unanswered { UNANSWERED_INTERVAL } else { INTERVAL };
     let group = |name| {
@@ -79,7 +79,12 @@ pub(crate) fn probe<S: Site>(row: &Row<S>, subject: &Subject) {
     let executions: u32 = counters.values().sum();
     assert!(
         expected.has(seen[0].class, executions),
-        "expected {expected}, but executed {executions} times: {seen:#?}"
+        "executed {executions} times: {seen:#?}\n\
+         fault: {}\n\
+         expected: {expected:?}\n\
+         known deviation of this client: {}",
+        row.fault,
+        deviation.unwrap_or("none")
     );
     let has_success = seen.iter().any(|seen| seen.class == Class::Succeeds);
     assert!(!has_success || expected.allows(Class::Succeeds), "a later call succeeded: {seen:#?}");

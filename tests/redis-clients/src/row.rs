@@ -1,4 +1,4 @@
-//! A row of the conformance table: a fault, and how clients and workers must behave under it.
+//! A row of the table of tests: a fault, and how clients and workers must behave under it.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use crate::subject::{Client, Subject};
 /// A fault, with the steps to inject and repair it on a site `S`, and its expected effects.
 #[derive(Debug)]
 pub(crate) struct Row<S> {
-    /// The row's name in `README.md` and in the names of its tests.
+    /// The row's name in the names of its tests.
     pub(crate) name: &'static str,
-    /// The description of the fault in `README.md`.
+    /// What is done to the server, and how it is repaired. A failing test shows this.
     pub(crate) fault: &'static str,
     /// Starts a server.
     pub(crate) set_up: fn() -> S,
@@ -84,7 +84,7 @@ pub(crate) struct Deviation {
     pub(crate) clients: &'static [Client],
     /// What is expected of these clients instead.
     pub(crate) expected: Expected,
-    /// The explanation that `README.md` gives.
+    /// Why they differ. A failing test shows this.
     pub(crate) reason: &'static str,
 }
 

@@ -27,7 +27,7 @@ pub(crate) const PARTITIONS: i32 = 12;
 /// A client on a runtime.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Subject {
-    /// The subject's name in `README.md` and in the names of tests.
+    /// The subject's name in the names of tests.
     pub(crate) name: &'static str,
     /// The client.
     pub(crate) client: Client,
@@ -70,8 +70,6 @@ const fn partitioned(runtime: Runtime, client: Client, name: &'static str) -> Su
 /// take turns from row to row.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Column {
-    /// The column's heading in `README.md`.
-    pub(crate) name: &'static str,
     /// The subjects that take turns.
     pub(crate) subjects: &'static [Subject],
 }
@@ -85,73 +83,49 @@ impl Column {
     }
 }
 
-const fn column(name: &'static str, subjects: &'static [Subject]) -> Column {
-    Column { name, subjects }
+const fn column(subjects: &'static [Subject]) -> Column {
+    Column { subjects }
 }
 
 /// The columns for a single server. How a client and a runtime handle a fault does not depend on
 /// the way of sharing, so partitions are tested with only one subject per client library.
 pub(crate) const OF_ONE_SERVER: [Column; 4] = [
-    column(
-        "redis-rs",
-        &[
-            on(Runtime::Tokio, Client::RedisOne, "redis from_client, Tokio"),
-            on(Runtime::Smol, Client::RedisOne, "redis from_client, smol"),
-            on(Runtime::AsyncStd, Client::RedisOne, "redis from_client, async-std"),
-            on(Runtime::Tokio, Client::RedisFactory, "redis from_factory, Tokio"),
-        ],
-    ),
-    column(
-        "fred",
-        &[
-            on(Runtime::Tokio, Client::FredOne, "fred Client, Tokio"),
-            on(Runtime::Tokio, Client::FredPool, "fred Pool, Tokio"),
-        ],
-    ),
-    column(
-        "redis-rs, partitions",
-        &[partitioned(Runtime::Smol, Client::RedisOne, "redis from_client, smol, partitions")],
-    ),
-    column(
-        "fred, partitions",
-        &[partitioned(Runtime::Tokio, Client::FredOne, "fred Client, Tokio, partitions")],
-    ),
+    column(&[
+        on(Runtime::Tokio, Client::RedisOne, "redis from_client, Tokio"),
+        on(Runtime::Smol, Client::RedisOne, "redis from_client, smol"),
+        on(Runtime::AsyncStd, Client::RedisOne, "redis from_client, async-std"),
+        on(Runtime::Tokio, Client::RedisFactory, "redis from_factory, Tokio"),
+    ]),
+    column(&[
+        on(Runtime::Tokio, Client::FredOne, "fred Client, Tokio"),
+        on(Runtime::Tokio, Client::FredPool, "fred Pool, Tokio"),
+    ]),
+    column(&[partitioned(Runtime::Smol, Client::RedisOne, "redis from_client, smol, partitions")]),
+    column(&[partitioned(Runtime::Tokio, Client::FredOne, "fred Client, Tokio, partitions")]),
 ];
 
 /// The columns for a cluster.
 pub(crate) const OF_A_CLUSTER: [Column; 3] = [
-    column(
-        "redis-rs",
-        &[
-            on(Runtime::Tokio, Client::RedisCluster, "redis from_cluster, Tokio"),
-            on(Runtime::Smol, Client::RedisCluster, "redis from_cluster, smol"),
-        ],
-    ),
-    column("fred", &[on(Runtime::Tokio, Client::FredCluster, "fred Client, Tokio")]),
-    column(
-        "fred, partitions",
-        &[partitioned(Runtime::Tokio, Client::FredCluster, "fred Client, Tokio, partitions")],
-    ),
+    column(&[
+        on(Runtime::Tokio, Client::RedisCluster, "redis from_cluster, Tokio"),
+        on(Runtime::Smol, Client::RedisCluster, "redis from_cluster, smol"),
+    ]),
+    column(&[on(Runtime::Tokio, Client::FredCluster, "fred Client, Tokio")]),
+    column(&[partitioned(Runtime::Tokio, Client::FredCluster, "fred Client, Tokio, partitions")]),
 ];
 
 /// The columns for a primary that clients find through sentinels.
 pub(crate) const OF_SENTINELS: [Column; 3] = [
-    column(
-        "redis-rs",
-        &[
-            on(Runtime::Tokio, Client::RedisSentinel, "redis from_factory, Tokio"),
-            on(Runtime::Smol, Client::RedisSentinel, "redis from_factory, smol"),
-        ],
-    ),
-    column("fred", &[on(Runtime::Tokio, Client::FredOne, "fred Client, Tokio")]),
-    column(
-        "redis-rs, partitions",
-        &[partitioned(
-            Runtime::Tokio,
-            Client::RedisSentinel,
-            "redis from_factory, Tokio, partitions",
-        )],
-    ),
+    column(&[
+        on(Runtime::Tokio, Client::RedisSentinel, "redis from_factory, Tokio"),
+        on(Runtime::Smol, Client::RedisSentinel, "redis from_factory, smol"),
+    ]),
+    column(&[on(Runtime::Tokio, Client::FredOne, "fred Client, Tokio")]),
+    column(&[partitioned(
+        Runtime::Tokio,
+        Client::RedisSentinel,
+        "redis from_factory, Tokio, partitions",
+    )]),
 ];
 
 /// The subjects that use `MemoryRegistry`, one for each runtime.

@@ -16,6 +16,8 @@ const FRED: &[Client] = &[Client::FredCluster];
 const FRED_SILENCE: &str = "fred gives a call up after seven eighths of the interval, or when it takes the node \
     for gone, and then says that it may have been sent.";
 
+/// The cluster has three primaries, in one row with a replica each. A repair ends when the nodes
+/// agree on which of them serves the group.
 pub(super) fn of_a_cluster() -> Vec<Row<Cluster>> {
     vec![
         Row::new(
@@ -88,6 +90,8 @@ pub(super) fn of_a_cluster() -> Vec<Row<Cluster>> {
     ]
 }
 
+/// Three sentinels monitor a primary with two replicas, which refuses to write without a replica. A
+/// repair ends when the sentinels agree and the new primary has a replica.
 pub(super) fn of_sentinels() -> Vec<Row<Watched>> {
     vec![
         Row::new(
