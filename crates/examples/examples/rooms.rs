@@ -1,5 +1,5 @@
 //! Chat rooms, each in the memory of one replica. A message is in PostgreSQL before it is
-//! acknowledged. `docs/guides/example-services.md` shows how to run it.
+//! acknowledged. `crates/examples/README.md` shows how to run it.
 
 use std::{convert::Infallible, env, time::Duration};
 

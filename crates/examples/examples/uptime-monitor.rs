@@ -1,4 +1,4 @@
-//! An uptime monitor whose replicas share the checks. See `docs/guides/example-services.md`.
+//! An uptime monitor whose replicas share the checks. See `crates/examples/README.md`.
 
 use std::{collections::HashMap, env, sync::Arc, sync::Mutex, time::Duration};
 

@@ -211,6 +211,102 @@ impl ForwardLayer {
     ///   clients by the request's version.
     /// - It puts all HTTP/2 callers on one connection to an owner, so raise the server's limits on
     ///   streams and its flow-control window if you have many long streams.
+    ///
+    /// # Testing in virtual time
+    ///
+    /// The layer runs on Tokio's paused clock if it opens no socket. Give it a client that calls
+    /// the owner's router directly. That needs `tower` with the feature `util`, and Tokio's feature
+    /// `test-util`.
+    ///
+    /// ```
+    /// use std::collections::HashMap;
+    /// use std::sync::{Arc, Mutex};
+    /// use std::{io, time::Duration};
+    ///
+    /// use axum::body::{Body, to_bytes};
+    /// use axum::{Router, http::Request, routing::get};
+    /// use n_and_i_tokio::{Config, Handle, TestRegistry};
+    /// use n_and_i_tower::ForwardLayer;
+    /// use tokio::time::{Instant, sleep};
+    /// use tower::{ServiceExt, service_fn};
+    ///
+    /// /// The code under test: answers with the name of the replica that has served the request.
+    /// fn router(name: &'static str, forward: ForwardLayer) -> Router {
+    ///     Router::new().route("/rooms/{id}", get(name)).layer(forward)
+    /// }
+    ///
+    /// fn forward_layer(worker: Handle) -> ForwardLayer {
+    ///     ForwardLayer::new(worker, |request| {
+    ///         request.uri.path().strip_prefix("/rooms/")?.parse::<u64>().ok()
+    ///     })
+    /// }
+    ///
+    /// /// Stands in for the network: the router at each address.
+    /// #[derive(Clone, Default)]
+    /// struct Network(Arc<Mutex<HashMap<&'static str, Router>>>);
+    ///
+    /// impl Network {
+    ///     async fn send(self, request: Request<Body>) -> io::Result<axum::response::Response> {
+    ///         let address = request.uri().authority().unwrap().as_str();
+    ///         let router = self.0.lock().unwrap().get(address).cloned();
+    ///         // This kind of error tells the layer that nothing was sent, so that it may retry.
+    ///         let router = router.ok_or(io::ErrorKind::ConnectionRefused)?;
+    ///         router.oneshot(request).await.map_err(io::Error::other)
+    ///     }
+    ///
+    ///     async fn get(&self, url: &str) -> String {
+    ///         let request = Request::get(url).body(Body::empty()).unwrap();
+    ///         let response = self.clone().send(request).await.unwrap();
+    ///         let body = to_bytes(response.into_body(), 1024).await.unwrap();
+    ///         String::from_utf8(body.into()).unwrap()
+    ///     }
+    /// }
+    ///
+    /// // In your tests: #[tokio::test(start_paused = true)]
+    /// #[tokio::main(flavor = "current_thread", start_paused = true)]
+    /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let (registry, network) = (TestRegistry::new(), Network::default());
+    ///     let mut workers = HashMap::new();
+    ///     for address in ["a:80", "b:80"] {
+    ///         let config = Config::partitioned("rooms", 2)?.with_address(address)?;
+    ///         let mut peers = registry.discover(config)?;
+    ///         let to_owner = network.clone();
+    ///         let client = service_fn(move |request: Request<n_and_i_tower::Body>| {
+    ///             to_owner.clone().send(request.map(Body::new))
+    ///         });
+    ///         let forward = forward_layer(peers.handle()).with_client(client);
+    ///         network.0.lock().unwrap().insert(address, router(address, forward));
+    ///         let worker = tokio::spawn(async move { while peers.next().await.is_some() {} });
+    ///         workers.insert(address, worker);
+    ///     }
+    ///     sleep(Duration::from_secs(30)).await;
+    ///
+    ///     // Whichever replica receives a request, the room's owner serves it.
+    ///     let owner = network.get("http://a:80/rooms/7").await;
+    ///     assert_eq!(network.get("http://b:80/rooms/7").await, owner);
+    ///
+    ///     // The owner crashes. A request waits until its lease has expired, and the survivor
+    ///     // serves it.
+    ///     let survivor = if owner == "a:80" { "b:80" } else { "a:80" };
+    ///     workers[owner.as_str()].abort();
+    ///     network.0.lock().unwrap().remove(owner.as_str());
+    ///     let crashed_at = Instant::now();
+    ///     assert_eq!(network.get(&format!("http://{survivor}/rooms/7")).await, survivor);
+    ///     assert!(crashed_at.elapsed() < Duration::from_secs(15));
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// If your service has a `KeyedState`, change the test in three ways:
+    ///
+    /// 1. Give each worker its own `KeyedState`, on a clone of one `MemoryStorage`. For that, make
+    ///    your router and its handlers generic over `S: Storage<Key = .., Value = ..>`.
+    /// 2. Build the layer with `for_state`. Pass it to your router as above, so that the test can
+    ///    call `with_client` on it first.
+    /// 3. In place of the loop over `next`, spawn `run_each` with a closure that calls `serve`.
+    ///
+    /// To test a connection that breaks after the request was sent, return an error of any other
+    /// kind. Upgrades, such as WebSocket connections, need a real connection.
     #[doc(alias("tls", "https"))]
     pub fn with_client<C, B>(mut self, client: C) -> Self
     where

@@ -118,6 +118,12 @@ impl Config {
     /// All workers of the group must use the same count, from 1 to [`Config::MAX_PARTITIONS`].
     /// Choose about ten times the largest number of workers that you expect, such as 251.
     ///
+    /// Workers get evenly spaced partitions, such as 0, 4, 8, so even a table with only a few
+    /// consecutive ids is shared among them. With more than 4,096 partitions, the workers start
+    /// with contiguous runs. In such a group, hash the ids, as for named tasks. The spread has
+    /// limits, which `docs/internals/partitions-protocol.md` in the repository lists. Where they
+    /// matter, [balance by load](Config::with_load_balancing).
+    ///
     /// # Errors
     /// If the value is out of range.
     pub fn with_partitions(self, count: i32) -> Result<Config<Partitions>, ConfigError> {

@@ -17,8 +17,6 @@ mod snippets {
         LoadBalancing: "docs/guides/load-balancing.md",
         Pairs: "docs/guides/pairs.md",
         Partitions: "docs/guides/partitions.md",
-        Routing: "docs/guides/routing.md",
-        Shards: "docs/guides/shards.md",
         State: "docs/guides/state.md",
         Tasks: "docs/guides/tasks.md",
         Testing: "docs/guides/testing.md",

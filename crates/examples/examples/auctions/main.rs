@@ -1,5 +1,5 @@
 //! Auctions that are listed, closed on time and deleted. `auction.rs` has the rules, and
-//! `docs/guides/example-services.md` shows how to run the service.
+//! `crates/examples/README.md` shows how to run the service.
 
 mod auction;
 mod routes;

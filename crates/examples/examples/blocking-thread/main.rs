@@ -3,6 +3,14 @@
 //! publishes an address. `docs/guides/embedding.md` explains it. This file has the threads and the
 //! sockets, and `logic.rs` has the decisions.
 //!
+//! The `Worker` is behind one mutex, which no thread keeps during a job or a request:
+//!
+//! | thread | does |
+//! |---|---|
+//! | main | calls `handle_timeout`, performs all outputs, and parks until `poll_timeout` or the next input |
+//! | one per request | runs the script on its own connection, passes the result in, and unparks main |
+//! | one per partition | begins a hold, runs a job in steps, records its load, and ends the hold |
+//!
 //! Start it in several terminals, and press Enter in one of them to see it leave. `BY_COUNT=1`
 //! turns balancing off.
 //!

@@ -1,5 +1,5 @@
 //! A wallet service on gRPC. Each account is in the memory of one replica, and a change is in
-//! PostgreSQL before it is acknowledged. `docs/guides/example-services.md` shows how to run it.
+//! PostgreSQL before it is acknowledged. `crates/examples/README.md` shows how to run it.
 
 mod account;
 mod ledger;

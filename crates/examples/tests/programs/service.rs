@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use crate::database::Database;
 use crate::replica::{Replica, await_equal_shares};
 
-pub(super) const GUIDE: &str = include_str!("../../../../docs/guides/example-services.md");
+pub(super) const GUIDE: &str = include_str!("../../README.md");
 const PARTITIONS: usize = 31;
 /// For tests that hold even if a lease expires.
 pub(super) const SHORT_INTERVAL: Duration = Duration::from_secs(1);

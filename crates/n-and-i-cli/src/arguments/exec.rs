@@ -63,9 +63,17 @@ pub(super) struct ExecArguments {
     /// join the group. The program acknowledges each lost partition, and is killed if an
     /// acknowledgement misses its deadline.
     ///
-    /// While the program is slow to restart, the worker drains. If you drained the worker before
-    /// the crash, it stays drained. If you drain it while the program is away, it resumes when the
-    /// program connects.
+    /// If a restarted program has not connected within an interval, the worker drains, so that
+    /// other workers serve its partitions. The worker resumes when the program has connected. The
+    /// group's last worker does not drain, because no other worker could take its partitions. If
+    /// you drained the worker before the crash, it stays drained. If you drain it while the program
+    /// is away, it resumes when the program connects.
+    ///
+    /// One partition's data may be what crashes the program. Draining would then pass that
+    /// partition from worker to worker, and crash each program in turn. So if the program crashes
+    /// twice within ten minutes while it has partitions, the worker keeps them. It then drains only
+    /// if the program has not connected again within 90 seconds. To move work away from a program
+    /// that keeps crashing, use --load-balancing.
     ///
     /// The socket is under TMPDIR. If its path would be longer than 107 bytes, exec exits with code
     /// 1: set TMPDIR to a shorter directory.
@@ -192,6 +200,15 @@ From the third failure in a row, inspect shows the partition, and load balancing
 
 With --json-lines, the program uses standard input and output instead, and there are no alive,
 failed or recovered messages. Its other output lines are passed through.
+
+Limits on the partitions of one worker:
+  With --partitions alone, Linux limits N_AND_I_PARTITIONS to 128 KiB. A worker can own all
+  partitions if the group has up to 23,693, and at least 21,842 in a larger group. Beyond the
+  limit, the worker leaves the group, with exit code 126.
+  With --each, every program takes a file descriptor, so a worker can own ulimit -n minus 32
+  partitions. It does not serve the excess partitions, logs \"work failed\" and retries.
+  A group with more partitions works only while it has enough workers, so exec warns at startup.
+  --socket and --json-lines have neither limit.
 
 Exit codes:
   After SIGINT or SIGTERM, or with --restart never, the program's exit code (128 + N for signal N).

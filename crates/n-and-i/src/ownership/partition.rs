@@ -46,6 +46,22 @@ pub use supervisor::Supervisor;
 /// Most work needs four methods: [`owns`](Partition::owns) or [`number`](Partition::number) to
 /// select its tasks, [`is_live`](Partition::is_live) before each job, and
 /// [`pause`](Partition::pause) between jobs.
+///
+/// # What else proves ownership
+///
+/// Each loop, and each way to serve a request, gives your code a value that stands for its
+/// ownership. That value tells whether your code may go on, and has the fencing token.
+///
+/// | type | you get it from | it covers | ask it |
+/// |---|---|---|---|
+/// | `Partition` | `run_each`, `run_singleton` | one partition | `is_live()` before each job |
+/// | `Task` | `run_tasks` | one key | `is_live()` before each job |
+/// | `Lease` | `run`, `next` | a pair, or all partitions of the worker | `is_live()` before each job |
+/// | `Permit` | `Handle::owner_of` | one request | `may_finish()` before a side effect |
+/// | `Shard` | `Shards::local` | one request, and its partition's state | nothing: `with` fails once it has expired |
+/// | `Hold` | `Worker::begin_hold`, in your own event loop | one job | `Worker::may_finish` before a side effect |
+///
+/// `KeyedState` needs none of them, because each call checks its own key.
 #[doc(alias = "shard")]
 pub struct Partition {
     /// Registers this clone as a holder.

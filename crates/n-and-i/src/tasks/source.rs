@@ -32,7 +32,13 @@ type LoadFn<K, V> = dyn FnMut(Vec<i32>) -> BoxFuture<'static, Result<Vec<(K, V)>
 /// # When a load fails
 ///
 /// Running tasks continue, and newly gained partitions wait. The worker retries with backoff, at
-/// least once per period, and finds the bad partitions with smaller loads.
+/// least once per period.
+///
+/// One row that cannot be decoded fails every load that covers its partition. The worker finds the
+/// bad partitions with smaller loads, usually within seconds, and starts the tasks of all others. A
+/// load function that reads all rows fails for every partition, which looks like an outage.
+/// `handle.status().failing` lists the bad partitions and the failing tasks, and `n-and-i inspect`
+/// names them.
 ///
 /// From then on, each bad partition is loaded in a call of its own, with backoff, until it is
 /// repaired. Only those partitions stay listed as failing. Their running tasks continue, but no

@@ -1,6 +1,6 @@
 //! The programs on these pages are examples that the tests run.
 
-use std::fs::read_to_string;
+use std::fs::{read_dir, read_to_string};
 use std::path::Path;
 
 #[test]
@@ -38,5 +38,40 @@ fn the_guide_on_state_quotes_the_auctions() {
         let path = root.join("crates/examples/examples/auctions").join(file);
         let source = without_layout(&read_to_string(path).unwrap());
         assert!(source.contains(&without_layout(quote)), "{file} lacks {quote}");
+    }
+}
+
+const EXAMPLES: &str = include_str!("../../../../crates/examples/README.md");
+
+/// Returns the names that `cargo run --example` accepts.
+fn example_names() -> Vec<String> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/examples/examples");
+    let paths = read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    paths.map(|path| path.file_stem().unwrap().to_str().unwrap().to_owned()).collect()
+}
+
+#[test]
+fn the_readme_of_the_examples_lists_every_example() {
+    for name in example_names() {
+        let link = format!("[`{name}`](examples/{name}");
+        assert!(EXAMPLES.contains(&link), "crates/examples/README.md lacks {name}");
+    }
+}
+
+#[test]
+fn the_steps_to_run_the_services_name_examples_and_files_that_exist() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let line_after = |start: &str| {
+        let (_, rest) = EXAMPLES.split_once(start).expect(start);
+        rest.lines().next().unwrap()
+    };
+    let schema = line_after("psql \"$POSTGRES_URL\" -f ");
+    assert!(root.join(schema).is_file(), "there is no {schema}");
+
+    let (first, others) = line_after("\nexample=").split_once("# or ").unwrap();
+    let client = line_after("\nclient=target/debug/examples/");
+    let names = example_names();
+    for name in others.split(", ").chain([first.trim(), client]) {
+        assert!(names.iter().any(|known| known == name), "there is no example {name}");
     }
 }

@@ -11,7 +11,7 @@ use crate::database::Database;
 use crate::http;
 use crate::replica::{Replica, await_equal_shares};
 
-const GUIDE: &str = include_str!("../../../../../docs/guides/example-services.md");
+const GUIDE: &str = include_str!("../../../README.md");
 const PARTITIONS: usize = 251;
 
 pub(super) struct Service {

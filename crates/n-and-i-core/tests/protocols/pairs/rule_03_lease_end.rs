@@ -1,5 +1,13 @@
 //! Rule 3: a lease ends a gap after the worker's next turn. It is capped at an interval and a gap
 //! after the request was sent.
+//!
+//! This needs a direct test, because random faults miss a lease that is wrongly timed from the
+//! reply instead of the request. A reply that takes longer than the gap renews nothing, so that
+//! mistake extends a lease by less than a gap, and the protocol has a gap to spare. A task does get
+//! two owners if a worker that registers late in the interval has a slow reply and then misses its
+//! renewal, while the task moves to a worker that registers early and has a narrower gap. In groups
+//! of up to seven, as in the README's property test, registrations are seldom that close to the
+//! ends of an interval.
 
 use n_and_i_core::{Failure, Machine, Timing};
 
