@@ -18,11 +18,14 @@
 //! | fair share | the group's load, divided in proportion to the workers' weights |
 //! | fair count | the number of partitions that a worker would have by weight alone |
 //! | period | the time between two load reports |
+//! | sample | the load that each partition has recorded since the previous sample |
 //! | baseline | a partition's average load over the last hours |
 //! | turn | the right to compute the next plan, for which the workers compete |
 //! | closed | a worker that gets further partitions only if nobody else can take them |
 //! | pinned | a partition that the planner leaves with its owner, for example during a trial |
 //! | failover | moving failing work to healthy workers |
+//! | trial | a move of failing work to another worker, which is undone if the work fails there too |
+//! | probation | the time after a worker's failing work has recovered on other workers. The worker then gets only probes, until they show that it works again |
 //! | suspect | a worker whose work fails, and which trials test |
 //! | probe | a trial that moves healthy work to a worker on probation |
 

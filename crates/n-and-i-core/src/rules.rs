@@ -6,22 +6,22 @@
 /// definition wins.
 macro_rules! link {
     ($name:literal, $kind:literal, $path:literal) => {
-        concat!("[", $name, "]: ", env!("CARGO_PKG_REPOSITORY"), "/", $kind, "/HEAD/docs/", $path)
+        concat!("[", $name, "]: ", env!("CARGO_PKG_REPOSITORY"), "/", $kind, "/HEAD/", $path)
     };
 }
 
-#[doc = link!("guard", "blob", "internals/layouts.md#the-guard")]
-#[doc = link!("intervals", "raw", "images/intervals.svg")]
-#[doc = link!("lease", "raw", "images/lease.svg")]
-#[doc = link!("verification", "blob", "internals/verification.md")]
+#[doc = link!("guard", "blob", "docs/internals/layouts.md#the-guard")]
+#[doc = link!("intervals", "raw", "docs/images/intervals.svg")]
+#[doc = link!("lease", "raw", "docs/images/lease.svg")]
+#[doc = link!("verification", "blob", "tests/README.md")]
 /// [partitions]: mod@partitions
 ///
 #[doc = include_str!("rules/pairs.md")]
 pub mod pairs {}
 
-#[doc = link!("partitions", "blob", "guides/partitions.md#partitions")]
-#[doc = link!("scattered", "blob", "reference/performance.md#scattered-partitions")]
-#[doc = link!("drain timeout", "blob", "guides/partitions.md#tasks-that-take-long")]
+#[doc = link!("partitions", "blob", "docs/guides/partitions.md#partitions")]
+#[doc = link!("scattered", "blob", "docs/reference/performance.md#scattered-partitions")]
+#[doc = link!("drain timeout", "blob", "docs/guides/partitions.md#tasks-that-take-long")]
 /// [pairs]: mod@pairs
 ///
 #[doc = include_str!("rules/partitions.md")]

@@ -10,6 +10,11 @@
 //! | `run_each` | partition |
 //! | `run_singleton` | group, built on `run_each` |
 //! | `run_tasks` | task, built on `run_each`, in the module `tasks` |
+//!
+//! | word | meaning |
+//! |---|---|
+//! | run | one call of the user's work function for a lease, a partition or a task, from its start until it ends or is cancelled |
+//! | streak | the consecutive failures of work that is restarted after each failure |
 
 pub(crate) mod backoff;
 pub(crate) mod budget;

@@ -2,6 +2,11 @@
 //!
 //! The driver meets the user's code in the hub, which has the worker's state and the mailbox for
 //! changes and commands.
+//!
+//! | word | meaning |
+//! |---|---|
+//! | hub | the state that a driver shares with the consumer and with handles, including the core |
+//! | manual loop | a consumer that reads the changes from `Peers` and acknowledges them itself |
 
 mod driver;
 mod handle;

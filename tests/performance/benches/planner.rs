@@ -1,4 +1,6 @@
 //! How long one plan takes in large groups: `cargo bench -p n-and-i-performance --bench planner`.
+//!
+//! Each time is the best of twenty runs, and excludes decoding the view.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};

@@ -109,6 +109,15 @@ pub(super) struct ExecArguments {
     /// removed at the start, at the exit, and from the program's third crash in a row until it has
     /// worked for a minute or exits with code 0. An idle worker is ready again after a minute, or
     /// after 20 minutes with --load-balancing.
+    ///
+    /// The probe does not stop every broken rollout. A pod that gets no work cannot crash on it, so
+    /// it stays ready even if the release is broken. That happens with more pods than partitions,
+    /// and in a change of the group's parameters. With --restart never, the first crash ends exec,
+    /// so nothing counts the crashes, and a rollout may go on.
+    ///
+    /// A partition whose tasks crash the program in every release can stall the rollout of a good
+    /// release too. For that rollout, let as many pods be unavailable as are failing: in
+    /// Kubernetes, raise `maxUnavailable`.
     #[arg(long, value_name = "PATH", value_hint = ValueHint::FilePath)]
     ready_file: Option<PathBuf>,
     /// With --partitions, the program's grace period when partitions move; defaults to 20s

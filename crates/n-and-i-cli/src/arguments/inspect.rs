@@ -67,6 +67,50 @@ const MORE: &str = r"States:
   flapping  with pairs, the worker count changed direction at least twice in eight intervals
   moved     the workers run elsewhere and name this location in moved-from
 
+States of a worker:
+  SILENT     it has sent no request for over an interval. It may have crashed, and is evicted once
+             its lease has expired
+  FAILING    some of its work keeps failing
+  SLOW       the load that it records has fallen on nearly all of its partitions, while the other
+             workers' load has not
+  working    it owns partitions
+  releasing  it finishes its work on some partitions, which then go to others
+  leaving    it finishes its work on all its partitions, because it shuts down or is being drained
+  drained    it owns nothing until it is resumed
+  waiting    it has no partitions yet
+  standby    it waits to replace a worker that leaves
+  reserve    it owns nothing, because the others have all partitions
+
+Limits:
+  - A single snapshot taken during a deployment can look like a stall, so inspect may watch the
+    group for a third of an interval before it reports. If the interval is longer than 90 s, it does
+    not wait, and prints an unchecked line instead.
+  - It waits 15 s for a connection, including the DNS lookup, and 5 s for an answer. Each sentinel
+    has 5 s for both.
+  - Partitions without an owner usually show only with --watch or --intervals 6.
+  - A group that was stopped or is starting has no finding, although its first line is NOT WORKING.
+    If the store has lost its data and no worker reclaims a partition, the group looks as if it were
+    starting. With pairs, inspect cannot tell a worker that crashed from one that stopped, and
+    notices either only after a whole interval.
+  - It connects to no worker, and cannot see workers that use another server. If the workers can
+    reach an address but a gateway cannot, only the gateway's log and metrics show that.
+  - On Redis, it needs the permission to SCAN to find workers of another implementation that use a
+    different interval. It searches only about 20,000 keys.
+  - It reads the failover settings of the group's primary and of the sentinels in the URL, so list
+    all sentinels there. It does not check replicas or other cluster nodes, and learns of
+    disconnected replicas only from sentinels or a cluster. It cannot tell whether automatic
+    failover is set up, so it assumes that a replica can be promoted.
+  - If it lacks the permission to read a setting, it prints an unchecked line, so run it as an
+    administrator once. Without CONFIG GET, it cannot read min-replicas-max-lag. It still reports a
+    down-after-milliseconds below 6000, which is unsafe with every value of that setting. For a
+    longer timeout, it prints a note with the highest safe min-replicas-max-lag.
+  - On PostgreSQL, it needs the role pg_monitor to see that another user's commit is waiting for a
+    standby. It needs the UPDATE privilege on the tables to tell which group's rows are locked.
+    Without that privilege, it also reports locks on the rows of other groups.
+  - After a move, the workers keep a guard at the old location: a group with one partition, whose
+    interval is 1 ms longer than theirs. So inspect reports every group with one partition and an
+    interval such as 5.001 s as moved. If your own group has those parameters, pass --partitions 1.
+
 With --json:
   t_ms         milliseconds since the start
   prefix, group

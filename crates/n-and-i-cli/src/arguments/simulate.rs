@@ -87,8 +87,18 @@ pub(super) struct SimulateArguments {
     ///
     /// The file has a header, a row per key, and a column per minute after the key. Reports the
     /// busiest worker's load over the mean, and the moves per hour. --partitions defaults to 251,
-    /// and each --seed hashes the keys anew. Reading the file takes about ten times its size in
-    /// memory, and a file of more than 2 GiB is refused.
+    /// and each --seed hashes the keys anew. Seed 0 hashes them as the workers do.
+    ///
+    /// The file may be UTF-8 or UTF-16, separated by commas, semicolons or tabs, with decimal
+    /// points or commas. An empty cell is zero. A row or column of totals is left out, with a
+    /// warning. Each key must have one row, so there is also a warning if keys repeat or the first
+    /// column holds times. Reading the file takes about ten times its size in memory, and a file of
+    /// more than 2 GiB is refused.
+    ///
+    /// At the start of the replay, the workers have equal numbers of partitions. Each minute is
+    /// scored with the placement that was planned from the earlier minutes. The replay assumes that
+    /// load reports and moves take no time. The first 30 minutes, or half of a file shorter than an
+    /// hour, are a warm-up and are not scored.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["intervals", "interval", "gap", "delay", "scenario", "every", "lead", "faults"])]
     pub(super) load: Option<PathBuf>,
     /// Random seed

@@ -3,6 +3,13 @@
 //! There is one kind of [`Request`], which joins, renews, releases and leaves. Each repeats all
 //! that the registry has not acknowledged, so a lost request needs no special retry. An [`Answer`]
 //! carries the assignment only if the worker's revision is outdated.
+//!
+//! | word | meaning |
+//! |---|---|
+//! | intent | what a request is for: standing by, staying, claiming or leaving. The API calls it `Says` |
+//! | view request | a request that reads the view, or writes a note, a plan or an operator's command. The worker emits it as `AskView` |
+//! | fingerprint | a digest of another group's state, which shows whether that group is idle. The API calls it `Seen`, or `silent` |
+//! | detects data loss | the store can tell by itself that it has lost writes. The API calls it `is_sure` |
 
 use core::fmt;
 use core::num::ParseIntError;

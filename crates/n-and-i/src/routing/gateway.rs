@@ -2,6 +2,19 @@
 //!
 //! A gateway reuses the worker's machinery for lookups. It has a hub. The sans-IO worker in that
 //! hub only caches the group's owners, and never joins the group.
+//!
+//! A gateway holds no lease, so no renewal tells it that the view has changed. Its lookups trigger
+//! the refreshes instead, and an idle gateway makes no request:
+//!
+//! - A lookup starts a refresh in the background if it finds no owner, or the cache is older than
+//!   half an interval. If the cache is older than two intervals, the lookup waits for that refresh.
+//! - A refresh asks only whether the group has changed. It reads the view if the group has changed,
+//!   or if the last read is six intervals old. After a miss, `refresh_owners` reads the view as
+//!   soon as the last read is one interval old.
+//! - After a failover of the store, the former primary may keep answering reads with outdated data.
+//!   So if the view shows no group, or one whose workers have stopped renewing, the gateway reads
+//!   again on a new connection, as `registry/recheck.rs` describes. A gateway may stay on a Redis
+//!   replica that follows the primary, because that gives right answers.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,6 +1,37 @@
 //! Deprecated: the script of the legacy protocol, in which workers are counted as with pairs, and
 //! compute their partitions from their indices. It remains only for registries that do not
 //! implement `Registry::lease`. The module `pairs` builds its calls and parses its replies.
+//!
+//! # Stored fields
+//!
+//! The key `<prefix>{<name>}:guard` is a hash that says which *place* each worker has, counted from
+//! 1. The worker's index is its place minus one. The script gives a new worker the lowest free
+//! place.
+//!
+//! ```text
+//! group  "places 0000030000 00256 1 9c… 3          3          4          41         40         3          1f… a0… 60000002      2"
+//! w4b…   "41         1"            the worker with these 32 digits has place 1 at position 41
+//! wc2…   "40         3"            this worker had place 3 at position 40
+//! i1     "4b… 59999000 web-3/95"   who took place 1 last, since which interval, and its name
+//! ```
+//!
+//! The *position* counts intervals. It rises by one if the open interval directly follows the last
+//! one, and otherwise by two. After the word `places`, the field `group` has these values:
+//!
+//! | example | meaning |
+//! |---|---|
+//! | `0000030000 00256 1` | the terms |
+//! | `9c…` | the server |
+//! | `3` | the highest place that is taken |
+//! | `3` | the highest field `i…` |
+//! | `4` | the lowest place that may be free |
+//! | `41` | the position of the open interval |
+//! | `40` | a worker whose field has this position keeps its place by the fast path. It is `-` while unused places remain to be deleted |
+//! | `3 1f… a0…` | the closing count, the stamp and the previous stamp, as in the guard of pairs |
+//! | `60000002 2` | the open interval, and its count |
+//!
+//! A place is taken if its worker's field `w…` names that place, and either has the position of the
+//! open interval, or has the position before while the place is not above the closing count.
 
 use super::call::Script;
 

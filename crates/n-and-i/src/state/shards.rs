@@ -7,6 +7,9 @@
 //!
 //! [`tenure`] has the rules for guards. [`saver`] runs the saves, [`deadlines`] times them, and
 //! [`served`] holds the states of all partitions.
+//!
+//! A *late save* is a save of state that was still unsaved when its lease ended. It is allowed only
+//! if the same worker gets the partition back, and no other worker has owned it in between.
 
 mod deadlines;
 mod error;

@@ -7,6 +7,10 @@
 //!
 //! Add `-- read` to count only the operations with that word in their name. The budgets are for the
 //! release profile, which users build with. The workspace's profile for benchmarks hides costs.
+//!
+//! Everything runs on one thread, with the memory registry and Tokio's test clock. The storage
+//! answers at once. The HTTP counts include a minimal caller. The counts for permits include the
+//! whole rebalance, which grows with the partitions.
 
 mod group;
 mod http;

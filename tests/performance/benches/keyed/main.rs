@@ -3,6 +3,10 @@
 //!
 //! `cargo bench -p n-and-i-performance --bench keyed` takes about three minutes. Add `-- hot`,
 //! `-- cold` or `-- many` to run one part.
+//!
+//! For the hot key, `KeyedState` and plain SQL use one PostgreSQL server, and take turns in one
+//! run. The clients are tasks in one process, so neither side pays for HTTP. Each figure is the
+//! median of five rounds.
 
 mod cold_keys;
 mod hot_key;

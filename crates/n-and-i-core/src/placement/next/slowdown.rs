@@ -8,6 +8,12 @@
 //! A *ratio* is a partition's load divided by its baseline. A member's *trend* is the range, from
 //! `low` to `high`, that holds most of its partitions' ratios. The *floor* is the ratio that the
 //! group's best member still reaches on most of its partitions, and at most one.
+//!
+//! In their first three hours, baselines are the mean of all loads so far, and so adapt faster.
+//! That would soon hide a slowdown. So a slow member's baselines follow at that pace only the fall
+//! that all members share. Likewise, the baselines of a member whose loads have risen beyond the
+//! group's follow at that pace only the rise that all share. While any slowdown is reported to
+//! operators, no slow member's baselines follow the shared fall at that pace.
 
 mod trend;
 

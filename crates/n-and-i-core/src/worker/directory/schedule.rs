@@ -16,6 +16,10 @@
 //!
 //! A pause follows each refresh. It is shorter while [partitions move](changes), and longer after
 //! failures.
+//!
+//! A request times out after half an interval, or after a second if that is longer. A large view
+//! can be slow to read, so a read gets twice the time that the previous read took, up to four times
+//! the usual timeout.
 
 mod changes;
 

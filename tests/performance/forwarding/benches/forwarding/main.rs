@@ -2,6 +2,12 @@
 //!
 //! Every server has one thread. All cases take turns in several rounds, and each ratio is the
 //! median of the rounds, so that a change in the machine's speed affects both of its sides.
+//!
+//! h2load keeps 64 small GET requests under way. The layer and nginx forward to the same axum
+//! server, nginx with upstream keepalive. With HTTP/2 callers, nginx forwards by HTTP/1.1, and the
+//! layer by HTTP/2. The CPU times are those of the server that h2load calls, which is the one that
+//! forwards. Over HTTP/1.1, the layer and nginx spend the same time in the kernel, and most of the
+//! layer's other time is spread over hyper, Tokio and the allocator.
 
 mod load;
 mod servers;
