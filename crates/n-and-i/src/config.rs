@@ -120,9 +120,11 @@ impl Config {
     ///
     /// Workers get evenly spaced partitions, such as 0, 4, 8, so even a table with only a few
     /// consecutive ids is shared among them. With more than 4,096 partitions, the workers start
-    /// with contiguous runs. In such a group, hash the ids, as for named tasks. The spread has
-    /// limits, which `docs/internals/partitions-protocol.md` in the repository lists. Where they
-    /// matter, [balance by load](Config::with_load_balancing).
+    /// with contiguous runs. In such a group, hash the ids, as in `owns_key(id.to_string())`. Stop
+    /// a running group before you change this, or old and new workers own the same tasks.
+    ///
+    /// The spread has limits, which `docs/internals/partitions-protocol.md` in the repository
+    /// lists. Where they matter, [balance by load](Config::with_load_balancing).
     ///
     /// # Errors
     /// If the value is out of range.
