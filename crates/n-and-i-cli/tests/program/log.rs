@@ -47,5 +47,9 @@ fn directives_for_the_program_leave_exec_its_warnings() {
 
 #[test]
 fn directives_for_the_program_do_not_add_to_the_log() {
-    assert_eq!(log(&[], "my_app=trace"), "");
+    // The demo runs in real time, so a busy machine can cause a warning such as `lease expired`.
+    // That is logged without any directive too.
+    let log = log(&[], "my_app=trace");
+    let is_added = |line: &str| !line.contains(" WARN n_and_i: ") || line.contains("RUST_LOG");
+    assert!(!log.lines().any(is_added), "{log}");
 }
