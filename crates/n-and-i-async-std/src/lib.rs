@@ -29,8 +29,8 @@
 //! # }
 //! ```
 //!
-//! To be worker `i` of `n` instead, use [`Pairs`](leases::Pairs). A loop over [`Peers::next`] reads
-//! each [`Change`](leases::Change), and works while its [`Lease`](leases::Lease) is live.
+//! To be worker `i` of `n` instead, use [`Pairs`]. A loop over [`Peers::next`] reads each
+//! [`Change`], and works while its [`Lease`] is live.
 //!
 //! Workers run on async-std's global executor, which has one thread per CPU unless
 //! `ASYNC_STD_THREAD_COUNT` is set. Move blocking work to `async_std::task::spawn_blocking` or a

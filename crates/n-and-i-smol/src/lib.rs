@@ -25,8 +25,8 @@
 //! # }
 //! ```
 //!
-//! To be worker `i` of `n` instead, use [`Pairs`](leases::Pairs). A loop over [`Peers::next`] reads
-//! each [`Change`](leases::Change), and works while its [`Lease`](leases::Lease) is live.
+//! To be worker `i` of `n` instead, use [`Pairs`]. A loop over [`Peers::next`] reads each
+//! [`Change`], and works while its [`Lease`] is live.
 //!
 //! Workers run on smol's global executor, or on your own with [`discover_on`]. The global executor
 //! has one thread unless you set `SMOL_THREADS`. A blocking task stalls all its workers, and their

@@ -4,9 +4,9 @@
 //!
 //! # Stored fields
 //!
-//! The key `<prefix>{<name>}:guard` is a hash that says which *place* each worker has, counted from
-//! 1. The worker's index is its place minus one. The script gives a new worker the lowest free
-//! place.
+//! The key `<prefix>{<name>}:guard` is a hash that says which *place* each worker has. Places are
+//! counted from 1, so the worker's index is its place minus one. The script gives a new worker the
+//! lowest free place.
 //!
 //! ```text
 //! group  "places 0000030000 00256 1 9c… 3          3          4          41         40         3          1f… a0… 60000002      2"
