@@ -160,7 +160,7 @@ impl RedisRegistry {
     /// Registers through connections that are opened from `client`. Nothing is sent yet.
     ///
     /// The connect timeout is a quarter of the interval, and at least one second. A retry can
-    /// finish [a slower attempt](Self::connect#slow-connections). The registry sets `TCP_NODELAY`,
+    /// finish [a slower attempt](Self::connect). The registry sets `TCP_NODELAY`,
     /// and keeps the client's other TCP settings. It does not see the client's URL, so it cannot
     /// warn of parameters that redis-rs ignores.
     pub fn from_client(client: redis::Client) -> Self {
