@@ -13,7 +13,8 @@ use super::postgres_server::{PostgresServer, program, run};
 /// `tests/run` starts one server for the whole run. Without that script, the concurrent tests of a
 /// process share one. Roles and the `pg_stat` views belong to the whole server, so derive a role's
 /// name from [`name`](Self::name), and filter those views by database. A test that stops or
-/// reconfigures its server needs a [`PostgresServer`] of its own.
+/// reconfigures its server needs a [`PostgresServer`] of its own. So does one that counts the rows
+/// or pages that a query reads, because other tests' transactions delay the pruning of dead rows.
 #[derive(Debug)]
 pub struct TestDatabase {
     name: String,
@@ -28,12 +29,20 @@ impl TestDatabase {
 
     /// Creates a database with a random name. It lasts as long as the server.
     pub fn create() -> Self {
-        let (port, server) = if let Ok(port) = env::var(Self::PORT_VARIABLE) {
-            (port.parse().expect("the shared server's port is a number"), None)
-        } else {
-            let server = PostgresServer::shared();
-            (server.port(), Some(server))
-        };
+        match env::var(Self::PORT_VARIABLE) {
+            Ok(port) => {
+                Self::create_at(port.parse().expect("the shared server's port is a number"), None)
+            }
+            Err(_) => Self::create_on(&PostgresServer::shared()),
+        }
+    }
+
+    /// Like [`create`](Self::create), but on the given server.
+    pub fn create_on(server: &Arc<PostgresServer>) -> Self {
+        Self::create_at(server.port(), Some(Arc::clone(server)))
+    }
+
+    fn create_at(port: u16, server: Option<Arc<PostgresServer>>) -> Self {
         let name = format!("db_{:016x}", RandomState::new().build_hasher().finish());
         create_database(port, &name);
         Self { name, port, _server: server }

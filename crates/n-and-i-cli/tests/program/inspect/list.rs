@@ -1,11 +1,12 @@
 //! `inspect --list`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use n_and_i::partitions::{Answer, Request, Says};
 use n_and_i::scripts::{Call, parse_lease};
 use n_and_i::{Config, WorkerId};
-use n_and_i_test_support::{RedisCluster, RedisServer, eventually};
+use n_and_i_test_support::{PostgresServer, RedisCluster, RedisServer, eventually};
 use serde_json::json;
 use sqlx::{Connection, PgConnection};
 
@@ -116,29 +117,28 @@ fn start_group(node: &RedisServer, name: &str) {
 #[test]
 fn more_groups_take_no_more_scans_or_connections_in_a_cluster() {
     let cluster = RedisCluster::start();
+    // Each attempt to connect starts at the URL's node, so count only there. The other nodes'
+    // counts depend on timing, because an attempt also asks one of them if this node is slow. This
+    // node gets no group, so that they never redirect to it.
+    let seed = cluster.node(0);
     let connections = || -> u64 {
-        let received = |number| {
-            let info: redis::InfoDict = cluster.node(number).command(&["INFO", "stats"]);
-            info.get::<u64>("total_connections_received").unwrap()
-        };
-        (0..3).map(received).sum()
+        let info: redis::InfoDict = seed.command(&["INFO", "stats"]);
+        info.get("total_connections_received").unwrap()
     };
     let [few, many] = [0..3, 3..30].map(|numbers| {
         for number in numbers.clone() {
             // Neighbours in the list are on different primaries.
-            let name = cluster.name_served_by(number % 3, &format!("g{number:02}"));
-            start_group(cluster.node(number % 3), &name);
+            let primary = 1 + number % 2;
+            let name = cluster.name_served_by(primary, &format!("g{number:02}"));
+            start_group(cluster.node(primary), &name);
         }
         let scans_before = cluster.calls("scan");
         let connections_before = connections();
-        list_all(&cluster.node(0).url(), numbers.end);
+        list_all(&seed.url(), numbers.end);
         let opened = connections() - connections_before;
         (cluster.calls("scan") - scans_before, opened)
     });
-    assert_eq!(few.0, many.0, "scans");
-    // The count of connections differs by one or so between equal runs. A list that reconnected for
-    // each group would open at least 27 more.
-    assert!(many.1 <= few.1 + 3, "connections: {} for 3 groups, {} for 30", few.1, many.1);
+    assert_eq!(few, many, "scans and connections");
 }
 
 /// Returns how many rows and index entries the database's sessions have read, once they have ended.
@@ -158,11 +158,19 @@ fn rows_read(database: &Database) -> i64 {
 
 #[test]
 fn ten_times_the_groups_read_ten_times_the_rows_in_postgresql() {
-    let [few, many] = [5, 50].map(|groups| {
-        let database = Database::new();
-        database.execute(n_and_i_postgres::PostgresRegistry::SCHEMA);
+    // The count includes the index entries of dead row versions. A transaction that is open in any
+    // database of the server keeps those from being pruned, and adds about half to the count. So
+    // this test shares its server neither with other tests nor with autovacuum.
+    let server = Arc::new(PostgresServer::start_with(&[
+        "autovacuum=off",
         // The planner would not use an index for tables as small as these.
-        database.execute(&format!("ALTER DATABASE {} SET enable_seqscan = off", database.name()));
+        "enable_seqscan=off",
+        // The setting above inflates some cost estimates, so each such query would be compiled.
+        "jit=off",
+    ]));
+    let [few, many] = [5, 50].map(|groups| {
+        let database = Database::on(&server);
+        database.execute(n_and_i_postgres::PostgresRegistry::SCHEMA);
         let requests = format!(
             "SELECT n_and_i.renew_1(tag, 3600000, 4, gen_random_uuid(), 1,
                 (SELECT era FROM n_and_i.groups_1 WHERE name = tag), 0, 1)
