@@ -14,6 +14,7 @@ fn drain_and_inspect_find_the_group_through_any_node() {
     let other = ["--redis", &cluster.node((home + 1) % 3).url()];
     wait_for_owner(&other);
     wait_for_listing(&other);
+    wait_for_listing(&["--redis", &cluster.node(home).url()]);
     let (code, output) = run("drain", &[&other[..], &["a:80", "--force"]].concat());
     assert!(code == Some(0) && output.contains("is drained"), "{output}");
 }

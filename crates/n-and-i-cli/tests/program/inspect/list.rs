@@ -1,6 +1,7 @@
 //! `inspect --list`.
 
 use std::sync::Arc;
+use std::thread::sleep;
 use std::time::Duration;
 
 use n_and_i::partitions::{Answer, Request, Says};
@@ -153,6 +154,8 @@ fn rows_read(database: &Database) -> i64 {
         database.runtime.block_on(sqlx::query_scalar(query).fetch_one(&mut connection)).unwrap()
     };
     eventually("the other sessions end", || (fetch(OTHERS) == 0).then_some(()));
+    // Before version 15, PostgreSQL may answer from a file of statistics that is up to 500 ms old.
+    sleep(Duration::from_millis(600));
     fetch(READ)
 }
 
