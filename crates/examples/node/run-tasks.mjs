@@ -151,6 +151,7 @@ class Worker {
   async keepLoading(loader, period) {
     let failures = 0;
     while (true) {
+      // A gained partition does no work until a load succeeds. So while one waits, retry before the period ends.
       const isAwaited = [...this.partitions.values()].some((partition) => partition.isWaiting);
       const delay = isAwaited && failures > 0 ? Math.min(backoff(failures), period) : period;
       await pause(delay, this.wakeLoader.signal);
@@ -178,7 +179,11 @@ class Worker {
     }
   }
 
-  /** @param {AbortSignal} signal Ends the wait early, so that a release does not wait for the queue. */
+  /**
+   * Waits until a task may start. The chain of promises in `lastTurn` is the queue of waiting tasks. The task that
+   * finds a turn's time or starts used up waits for the next turn of the event loop, and so do all behind it.
+   * @param {AbortSignal} signal Ends the wait early, so that a release does not wait for the queue.
+   */
   async waitForTurn(signal) {
     this.lastTurn = this.lastTurn.then(async () => {
       if (this.startsLeft === 0 || performance.now() >= this.turnEnds) {

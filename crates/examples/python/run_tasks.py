@@ -173,6 +173,7 @@ class _Worker(Generic[Key]):
     async def keep_loading(self, loader: "_Loader[Key]", period: float) -> None:
         failures = 0
         while True:
+            # A gained partition does no work until a load succeeds. So while one waits, retry before the period ends.
             is_awaited = any(partition.is_waiting for partition in self.partitions.values())
             delay = min(_backoff(failures), period) if is_awaited and failures > 0 else period
             with contextlib.suppress(TimeoutError):
@@ -200,6 +201,7 @@ class _Worker(Generic[Key]):
                     partition.reconcile(keys.get(partition.number, set()))
 
     async def wait_for_turn(self) -> None:
+        """Waits until a task may start. A task that is woken too late in a turn of the event loop queues again."""
         while True:
             turn = asyncio.Event()
             self.turns.put_nowait(turn)
@@ -211,6 +213,7 @@ class _Worker(Generic[Key]):
                 return
 
     async def give_turns(self) -> None:
+        """Wakes up to `STARTS_PER_TURN` of the queued tasks in each turn of the event loop."""
         while True:
             for _ in range(STARTS_PER_TURN):
                 turn = await self.turns.get()

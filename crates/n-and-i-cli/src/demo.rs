@@ -37,7 +37,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 const WORKERS: u32 = 5;
 /// The script waits until four workers own something at once.
 pub(crate) const MIN_PARTITIONS: i32 = 4;
-/// The greatest partition count at which a group spaces each worker's partitions evenly.
+/// The greatest partition count at which a group spaces each worker's partitions evenly. It must
+/// equal the core's private constant of this name.
 const MAX_SPREAD_PARTITIONS: i32 = 4_096;
 /// The redraw interval.
 const FRAME: Duration = Duration::from_millis(100);

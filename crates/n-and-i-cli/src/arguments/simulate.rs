@@ -166,6 +166,7 @@ impl SimulateArguments {
     }
 
     pub(super) fn check_replay(self) -> Result<Replay, clap::Error> {
+        // A replay has the same limit on combinations, but does not need their number.
         self.count_runs()?;
         let workers: Vec<u32> = self.workers.into_iter().map(u32::from).collect();
         let or_default =

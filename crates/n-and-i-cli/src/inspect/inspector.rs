@@ -90,8 +90,10 @@ impl Source {
         report
     }
 
-    /// Returns the tags of the groups of every prefix, and prepares for a snapshot of each: from
-    /// now on, the snapshots share those checks whose cost grows with the whole store.
+    /// Returns the tags of the groups of every prefix.
+    ///
+    /// The caller will take a snapshot of each group. So later snapshots share the checks that read
+    /// the whole store: the scan for counters on Redis, and the trial request on PostgreSQL.
     pub(super) async fn all_tags(&mut self) -> Result<Vec<String>, Finding> {
         match self {
             Self::Redis(redis) => redis.all_tags().await.map_err(|mut finding| {

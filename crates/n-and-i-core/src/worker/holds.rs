@@ -5,12 +5,12 @@
 //! partition. A revoked partition is released with its last hold, or at its drain deadline, one
 //! drain timeout after the revocation, if a hold never ends.
 //!
+//! A *tenure* is an unbroken period in which one worker owns a partition, so that no other worker
+//! can have owned it in between.
+//!
 //! The register cannot reach the holds that it has handed out. To void them, it numbers each
 //! partition's tenures. A hold carries the number of its tenure, and counts for nothing once that
 //! has ended.
-//!
-//! A *tenure* is an unbroken period in which one worker owns a partition, so that no other worker
-//! can have owned it in between.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

@@ -39,12 +39,13 @@ pub(super) enum Message {
         #[serde(rename = "within_seconds", deserialize_with = "period")]
         within: Duration,
     },
-    /// Counts one [failure](super::failures). With `--json-lines`, such a line is just a print.
+    /// Counts one [failure](super::failures). With `--json-lines`, the line is passed through as
+    /// ordinary output.
     Failed {
         partition: i32,
         error: String,
     },
-    /// Ends the partition's failures. With `--json-lines`, such a line is just a print.
+    /// Ends the partition's failures. With `--json-lines`, this line is passed through too.
     Recovered {
         partition: i32,
     },
