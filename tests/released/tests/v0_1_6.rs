@@ -1,5 +1,4 @@
-//! The example adapter that users of `0d7ad4a9` copied still gets leases for a worker. Builds of
-//! that release are tested in `balancing.rs` and in `v0_1_1/rolling_update.rs`.
+//! The example adapter that users of `0d7ad4a9` copied still gets leases for a worker.
 
 mod adapter;
 

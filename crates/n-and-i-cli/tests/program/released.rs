@@ -159,12 +159,22 @@ fn polled_devices(process: &Process) -> usize {
     polls.collect::<BTreeSet<_>>().len()
 }
 
-/// The files that users of `0d7ad4a9` copied, each with its example.
 #[test]
 #[ignore = "long run in real time"]
-fn copies_of_run_tasks_hand_their_keys_over_to_each_other() {
-    let python = "--socket -- python3 0d7ad4a9/device_poller.py";
-    let node = "--socket -- node 0d7ad4a9/device-poller.mjs";
+fn copies_of_run_tasks_from_0d7ad4a9_hand_their_keys_over_to_each_other() {
+    hand_keys_over("0d7ad4a9");
+}
+
+#[test]
+#[ignore = "long run in real time"]
+fn copies_of_run_tasks_from_2e2fd77b_hand_their_keys_over_to_each_other() {
+    hand_keys_over("2e2fd77b");
+}
+
+/// Runs the files that users of this release copied, each with its example.
+fn hand_keys_over(release: &str) {
+    let python = &format!("--socket -- python3 {release}/device_poller.py");
+    let node = &format!("--socket -- node {release}/device-poller.mjs");
     let server = vacant_server_for("frozen");
     let wait_for_all_devices = |process: &Process| {
         eventually("all devices are polled", || (polled_devices(process) == 100).then_some(()));
