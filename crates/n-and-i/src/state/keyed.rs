@@ -161,7 +161,8 @@ impl<S: Storage> KeyedState<S> {
     ///
     /// After reads of many different keys, finding the least recently used one takes several calls.
     /// The limit can then be exceeded by a tenth, until the next [search for idle
-    /// keys](Self::with_idle_timeout). Beyond that, recently read keys may be unloaded too.
+    /// keys](Self::with_idle_timeout). Beyond that, one call finishes the search at once, and
+    /// other calls wait for it. That takes time in proportion to the keys that were read.
     #[must_use]
     pub fn with_capacity(self, capacity: usize) -> Self {
         self.table.settings(|settings| settings.capacity = capacity);

@@ -65,7 +65,7 @@ async fn one_call_reorders_only_some_of_the_keys_that_were_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_heavy_value_exceeds_the_capacity_by_a_tenth_while_keys_wait_to_be_reordered() {
+async fn a_heavy_value_gets_its_room_at_once_even_if_all_keys_must_be_reordered() {
     const KEYS: i32 = 4_000;
     let capacity = KEYS as usize;
     let (state, _database) = alone().await;
@@ -78,7 +78,32 @@ async fn a_heavy_value_exceeds_the_capacity_by_a_tenth_while_keys_wait_to_be_reo
     let heavy = capacity / 2;
     add(&state, KEYS, heavy).await.unwrap();
     let light_keys = state.keys_in_memory() - 1;
-    assert_eq!(light_keys + heavy, capacity + capacity / 10);
+    assert_eq!(light_keys + heavy, capacity);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_of_heavy_values_unloads_no_key_that_keeps_being_read() {
+    const HOT_KEYS: i32 = 4_000;
+    const CAPACITY: usize = 12_800;
+    const HEAVY: usize = 1_000;
+    let (state, database) = alone().await;
+    let state = state.with_capacity(CAPACITY);
+    join_all((0..HOT_KEYS).map(|key| add(&state, key, 1))).await;
+
+    let mut new_keys = HOT_KEYS..;
+    for _ in 0..6 {
+        for key in 0..HOT_KEYS {
+            get(&state, key).await.unwrap();
+        }
+        for key in new_keys.by_ref().take(5) {
+            add(&state, key, HEAVY).await.unwrap();
+        }
+        pass(1.0).await;
+    }
+    let reloaded = (0..HOT_KEYS).filter(|&key| database.loads(key) > 1).count();
+    assert_eq!(reloaded, 0);
+    let heavy_keys = state.keys_in_memory() - HOT_KEYS as usize;
+    assert!(HOT_KEYS as usize + heavy_keys * HEAVY <= CAPACITY + CAPACITY / 10, "{heavy_keys}");
 }
 
 #[tokio::test(start_paused = true)]

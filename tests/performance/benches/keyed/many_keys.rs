@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use n_and_i::{Config, KeyedState, MemoryRegistry, Runtime, Save, SaveError, ServerTime, Storage};
-use n_and_i_tokio::{Tokio, discover_on};
+use n_and_i_tokio::{Partitions, Peers, Tokio, discover_on};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::sleep;
 
@@ -41,17 +41,24 @@ impl Storage for Calls {
         self.saves.fetch_add(1, Relaxed);
         Ok(save.from + 1)
     }
+
+    fn weight(&self, value: &u64) -> usize {
+        usize::try_from(*value).expect("a small value").max(1)
+    }
 }
 
 pub(crate) fn run() {
-    println!("| keys | bytes per key | first read | read | update | unload | longest poll |");
-    println!("|---|---|---|---|---|---|---|");
+    println!(
+        "| keys | bytes per key | first read | read | update | unload | longest poll | heavy value |"
+    );
+    println!("|---|---|---|---|---|---|---|---|");
     for keys in [10_000, 1_000_000] {
         let heap = allocation_counter::measure(|| _ = measure(keys));
         let bytes = heap.bytes_max / u64::from(keys);
         let (phases, longest) = measure(keys);
         let per_key = phases.map(|time| format!("{:.1?}", time / keys)).join(" | ");
-        println!("| {keys} | {bytes} | {per_key} | {longest:.1?} |");
+        let heavy = store_heavy_value(keys);
+        println!("| {keys} | {bytes} | {per_key} | {longest:.1?} | {heavy:.1?} |");
     }
 }
 
@@ -59,18 +66,53 @@ fn cpu_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().expect("a positive time")
 }
 
-/// Returns the CPU time of the four phases, and of the worker's longest poll.
-#[tokio::main(flavor = "current_thread", start_paused = true)]
-async fn measure(keys: u32) -> ([Duration; 4], Duration) {
+/// Starts a worker with room for this many keys.
+fn start(calls: Calls, keys: u32) -> (Peers<Partitions>, KeyedState<Calls>) {
     let clock = Tokio::with_tokio_clock();
     let registry =
         MemoryRegistry::with_clock(move || ServerTime::from_micros(clock.now().as_nanos() / 1_000));
     let config = Config::partitioned("bench", 251).expect("a valid group");
     let peers = discover_on(Tokio::with_tokio_clock(), registry, config).expect("a runtime");
-    let calls = Calls::default();
     let capacity = keys.try_into().expect("the keys fit into memory");
-    let state = KeyedState::new(peers.handle(), calls.clone());
-    let state = state.with_idle_timeout(IDLE).with_capacity(capacity);
+    let state = KeyedState::new(peers.handle(), calls);
+    (peers, state.with_idle_timeout(IDLE).with_capacity(capacity))
+}
+
+async fn read_all(state: &KeyedState<Calls>, keys: u32) {
+    for key in 0..u64::from(keys) {
+        state.read(&key, |value| *value).await.expect("it is loaded");
+    }
+}
+
+/// Returns the CPU time of the worst case for making room: memory is full, every key has been read,
+/// and a new value exceeds the capacity by just over a tenth. All keys then move under the lock.
+#[tokio::main(flavor = "current_thread", start_paused = true)]
+async fn store_heavy_value(keys: u32) -> Duration {
+    let (peers, state) = start(Calls::default(), keys);
+    let worker = peers.run_each(async |partition| state.serve(&partition).await);
+    let caller = async {
+        sleep(IDLE).await;
+        read_all(&state, keys).await;
+        read_all(&state, keys).await;
+        let weight = u64::from(keys / 10 + 1);
+        let began = cpu_time();
+        let update = state.update(&u64::MAX, |value| Ok::<_, Infallible>(replace(value, weight)));
+        update.await.expect("it is stored").expect("it is not refused");
+        let time = cpu_time().saturating_sub(began);
+        assert!(state.keys_in_memory() < keys as usize, "the value has displaced keys");
+        state.handle().stop();
+        time
+    };
+    let (result, time) = join(worker, caller).await;
+    result.expect("the worker stops in order");
+    time
+}
+
+/// Returns the CPU time of the four phases, and of the worker's longest poll.
+#[tokio::main(flavor = "current_thread", start_paused = true)]
+async fn measure(keys: u32) -> ([Duration; 4], Duration) {
+    let calls = Calls::default();
+    let (peers, state) = start(calls.clone(), keys);
 
     let mut worker = pin!(peers.run_each(async |partition| state.serve(&partition).await));
     let mut longest = Duration::ZERO;
@@ -91,15 +133,10 @@ async fn use_keys(state: &KeyedState<Calls>, calls: &Calls, keys: u32) -> [Durat
     sleep(IDLE).await;
     let mut previous = cpu_time();
     let mut lap = || cpu_time().saturating_sub(replace(&mut previous, cpu_time()));
-    let read_all = async || {
-        for key in 0..u64::from(keys) {
-            state.read(&key, |value| *value).await.expect("it is loaded");
-        }
-    };
 
-    read_all().await;
+    read_all(state, keys).await;
     let first_read = lap();
-    read_all().await;
+    read_all(state, keys).await;
     let read = lap();
     for key in 0..u64::from(keys) {
         let update = state.update(&key, |value| Ok::<_, Infallible>(replace(value, 1)));
