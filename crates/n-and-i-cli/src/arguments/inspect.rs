@@ -95,8 +95,7 @@ Limits:
   - It connects to no worker, and cannot see workers that use another server. If the workers can
     reach an address but a gateway cannot, only the gateway's log and metrics show that.
   - On Redis, it needs the permission to SCAN to find workers of another implementation that use a
-    different interval. It searches only about 20,000 keys. --list searches once for all groups, so
-    it can miss such workers if their interval is very short. To check one group, use --name.
+    different interval. It searches only about 20,000 keys.
   - It reads the failover settings of the group's primary and of the sentinels in the URL, so list
     all sentinels there. It does not check replicas or other cluster nodes, and learns of
     disconnected replicas only from sentinels or a cluster. It cannot tell whether automatic

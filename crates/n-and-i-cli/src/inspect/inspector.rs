@@ -92,8 +92,9 @@ impl Source {
 
     /// Returns the tags of the groups of every prefix.
     ///
-    /// The caller will take a snapshot of each group. So later snapshots share the checks that read
-    /// the whole store: the scan for counters on Redis, and the trial request on PostgreSQL.
+    /// The caller will take a snapshot of each group. So later snapshots avoid the checks that read
+    /// the whole store: on Redis they skip the scan for counters, and on PostgreSQL they share one
+    /// trial request.
     pub(super) async fn all_tags(&mut self) -> Result<Vec<String>, Finding> {
         match self {
             Self::Redis(redis) => redis.all_tags().await.map_err(|mut finding| {

@@ -91,7 +91,7 @@ impl RedisSource {
 
     /// Connects, and returns the tags of all groups. In a cluster, they are ordered by primary.
     pub(super) async fn all_tags(&mut self) -> Result<Vec<String>, Finding> {
-        self.counter_scan = CounterScan::Shared(None);
+        self.counter_scan = CounterScan::Never;
         let opened = self.locator.connect_to_primaries(&redis_timeouts()).await;
         let mut tags = Vec::new();
         for primary in opened.map_err(|error| self.unreachable(&error.into()))? {
@@ -118,7 +118,6 @@ impl RedisSource {
         let mut connection = if let Some(connection) = self.connection.take() {
             connection
         } else {
-            self.counter_scan.reset();
             self.locator.connect(Some(&key), &redis_timeouts()).await?
         };
         let notes = &mut report.unchecked;
@@ -146,7 +145,7 @@ impl RedisSource {
             && report.state != Some(State::Absent)
         {
             let group = analyzer.config.group();
-            let scan = &mut self.counter_scan;
+            let scan = &self.counter_scan;
             let finding = foreign::find(&mut connection, scan, group, terms, now_millis).await?;
             report.findings.extend(finding);
         }

@@ -71,8 +71,8 @@ fn more_groups_take_no_more_scans_even_if_their_tables_are_unreadable() {
         let before = server.calls("scan");
         list_all(&store.url(), groups);
         let scans = server.calls("scan") - before;
-        // A call returns 1,000 keys. The search for foreign counters adds 20 calls.
-        assert!(scans <= 41 + 20, "{scans} calls for {groups} groups");
+        // A call returns 1,000 keys.
+        assert!(scans <= 41, "{scans} calls for {groups} groups");
     };
     for numbers in [0..2, 2..20] {
         for number in numbers.clone() {
@@ -85,14 +85,14 @@ fn more_groups_take_no_more_scans_even_if_their_tables_are_unreadable() {
 }
 
 #[test]
-fn an_unreadable_group_is_listed_with_its_own_foreign_counter() {
+fn an_unreadable_group_is_listed_with_a_foreign_counter_of_its_own_interval() {
     let store = Store::Redis(RedisServer::start());
     let Store::Redis(server) = &store else { unreachable!() };
     for name in ["a", "b", "c"] {
         Worker::sole_owner(&store, "", name);
     }
-    let minute = server.now().as_secs() / 60;
-    server.command::<u64>(&["INCR", &format!("{{b}}:{minute}")]);
+    let hour = server.now().as_secs() / 3_600;
+    server.command::<u64>(&["INCR", &format!("{{b}}:{hour}")]);
     server.command::<()>(&["ACL", "SETUSER", "default", "-hmget"]);
     let (_, text) = list(&store.url(), &[]);
     let is_shared: Vec<_> = text.lines().map(|line| line.contains("both own every task")).collect();

@@ -18,7 +18,7 @@ use crate::inspect::finding::Finding;
 /// pairs to partitions, which takes two silent intervals.
 pub(super) async fn find(
     connection: &mut MultiplexedConnection,
-    scan: &mut CounterScan,
+    scan: &CounterScan,
     group: &Group,
     terms: Terms,
     now_millis: u64,
@@ -50,38 +50,23 @@ pub(super) async fn find(
     Ok(None)
 }
 
-/// How snapshots search for counters.
+/// Whether snapshots scan for counters of another interval length.
 #[derive(Debug)]
 pub(super) enum CounterScan {
-    /// Each snapshot scans for its own group's counters.
     PerSnapshot,
-    /// The first snapshot on a connection scans for the counters of all groups, and keeps their keys
-    /// here. A scan costs Redis the same whatever its pattern, so `--list` must not scan for each
-    /// group.
-    Shared(Option<BTreeSet<String>>),
+    /// For `--list`, which takes a snapshot of every group and prints no findings.
+    Never,
 }
 
 impl CounterScan {
-    /// Forgets the keys, because a new connection may lead to another server.
-    pub(super) fn reset(&mut self) {
-        if let Self::Shared(keys) = self {
-            *keys = None;
-        }
-    }
-
     /// Returns the keys that may be counters of the group with this tag, or none if the ACL denies
     /// `SCAN`.
-    async fn keys(&mut self, connection: &mut MultiplexedConnection, tag: &str) -> Vec<String> {
-        let Self::Shared(shared) = self else {
-            let pattern = format!("{}[0-9]*", escape_glob(tag));
-            return scan_keys(connection, &pattern, BOUNDED_SCAN).await.unwrap_or_default();
-        };
-        if shared.is_none() {
-            let keys = scan_keys(connection, "*}:[0-9]*", BOUNDED_SCAN).await.unwrap_or_default();
-            *shared = Some(keys.into_iter().collect());
+    async fn keys(&self, connection: &mut MultiplexedConnection, tag: &str) -> Vec<String> {
+        if let Self::Never = self {
+            return Vec::new();
         }
-        let from_tag = shared.iter().flat_map(|keys| keys.range(tag.to_owned()..));
-        from_tag.take_while(|key| key.starts_with(tag)).cloned().collect()
+        let pattern = format!("{}[0-9]*", escape_glob(tag));
+        scan_keys(connection, &pattern, BOUNDED_SCAN).await.unwrap_or_default()
     }
 }
 
