@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use n_and_i::Registry;
 use n_and_i_test_support::any_runtime::AnyRuntime;
-use n_and_i_tokio::{Config, Handle, MemoryRegistry, NoRuntime, Peers, Reason, discover};
+use n_and_i_tokio::{Config, Handle, MemoryRegistry, NoRuntime, Peers, Reason, Tokio, discover};
 use tokio::runtime::{self, Builder, Runtime};
 
 /// Entered to join, and left to itself from then on.
@@ -77,6 +77,27 @@ fn a_runtime_that_shuts_down_ends_the_stream_in_order() {
             assert!(peers.next().await.is_none());
         });
     }
+}
+
+#[test]
+fn a_loop_outside_the_runtime_stops_cleanly_if_the_user_has_spawned_the_driver() {
+    // The long drain timeout keeps the ended lease open, so that `next` has to set a timer for it.
+    let config = Config::new("runtimes", Duration::from_secs(2)).unwrap();
+    let config = config.with_partitions(4).unwrap().with_time_to_finish(Duration::from_secs(600));
+    let (mut peers, driver) = n_and_i::discover(MemoryRegistry::new(), Tokio::new(), config);
+    drop(RUNTIME.spawn(driver));
+    futures_lite::future::block_on(async {
+        let mut kept = None;
+        while kept.is_none() {
+            kept = peers.next().await.unwrap().lease();
+        }
+        peers.stop();
+        while peers.next().await.unwrap().lease().is_some() {}
+        drop(futures_lite::future::poll_once(peers.next()).await);
+        drop(kept);
+        while peers.next().await.is_some() {}
+    });
+    assert!(!peers.has_panicked());
 }
 
 #[test]
