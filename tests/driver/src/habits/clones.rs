@@ -89,6 +89,65 @@ async fn finished_waits_for_no_clone() {
     check_both_modes(Leaver { calls_finished: true, ..KEEPS_CLONE }, 0.0..0.5, 0).await;
 }
 
+/// When a loop that awaits its jobs and stores its last lease calls `finished`.
+#[derive(Clone, Copy, PartialEq)]
+enum Finished {
+    AfterEachNext,
+    AfterTheJobs,
+}
+
+/// Replaces a worker with such a loop. Returns how many seconds after the stop the successor starts,
+/// and the number of warnings.
+async fn replace_loop<S: Clone + 'static>(config: Config<S>, finished: Finished) -> (f64, usize) {
+    let log = Log::default();
+    let _logging = set_default(log.clone());
+    let server = Server::new();
+    let mut peers = join_with_hand_offs(&server, config.clone());
+    let handle = peers.handle();
+    spawn_boxed(async move {
+        let mut last_lease = None;
+        while let Some(change) = peers.next().await {
+            if finished == Finished::AfterEachNext {
+                peers.finished();
+            }
+            let Some(lease) = change.lease() else { continue };
+            last_lease.insert(lease).ended().await;
+            if finished == Finished::AfterTheJobs {
+                peers.finished();
+            }
+        }
+    });
+    pass(61.0).await;
+    let mut successor = join_with_hand_offs(&server, config);
+    pass(1.0).await;
+    handle.shutdown();
+    let stopped = Instant::now();
+    next_lease(&mut successor).await;
+    let waited = stopped.elapsed().as_secs_f64();
+    pass(200.0).await;
+    (waited, log.count(STILL_HELD))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stored_lease_delays_nobody_if_finished_follows_each_next() {
+    let patient = partitions(4).with_time_to_finish(Duration::from_secs(20));
+    for (waited, warnings) in [
+        replace_loop(pairs("feeds"), Finished::AfterEachNext).await,
+        replace_loop(partitions(4), Finished::AfterEachNext).await,
+        replace_loop(patient, Finished::AfterEachNext).await,
+    ] {
+        assert!(waited < 0.5 && warnings == 0, "{waited} s, {warnings} warnings");
+    }
+}
+
+/// If `finished` also forgot the current lease, a loop that spawns its new jobs, awaits the old ones
+/// and then calls it would release tasks that still run.
+#[tokio::test(start_paused = true)]
+async fn finished_does_not_cover_a_change_that_was_not_read_yet() {
+    let (waited, warnings) = replace_loop(partitions(4), Finished::AfterTheJobs).await;
+    assert!(waited >= 2.5 && warnings == 1, "{waited} s, {warnings} warnings");
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_drain_timeout_replaces_the_limit() {
     let with_timeout = |seconds| partitions(4).with_time_to_finish(Duration::from_secs(seconds));
