@@ -6,6 +6,8 @@
 //! | key | effect |
 //! |---|---|
 //! | `fails…` | raises an error |
+//! | `alternates` | raises an error at once and after 0.3 s, in turns |
+//! | `group` | in Python, fails in a `TaskGroup`, and prints `cancellations` with its pending number |
 //! | `returns…` | returns at once |
 //! | `blocks…` | blocks the event loop for 20 ms when it starts |
 //! | `spins…` | blocks every turn of the event loop for 20 ms, and prints `a turn passes` |
@@ -34,6 +36,8 @@ use crate::exec::timing::{IGNORING_SIGTERM, LONG_INTERVAL, MEDIUM_INTERVAL, vaca
 use crate::exec::{shell, start_shell, words};
 
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples");
+/// The folder and the name of each file that users copy.
+const FILES: [(&str, &str); 2] = [("python", "run_tasks.py"), ("node", "run-tasks.mjs")];
 const LANGUAGES: [&str; 2] = ["exec python3 accounts.py", "exec node accounts.mjs"];
 const PARTITIONS: i32 = 5;
 const OPTIONS: [&str; 3] = ["--socket", "--partitions=5", "-v"];
@@ -91,7 +95,7 @@ impl Files {
     /// Copies the programs and the files that they import, as a user would.
     fn install(&self, constants: &[(&str, f64)]) {
         let write = |name, text: &str| fs::write(self.0.path().join(name), text).unwrap();
-        for (folder, name) in [("python", "run_tasks.py"), ("node", "run-tasks.mjs")] {
+        for (folder, name) in FILES {
             let mut source = fs::read_to_string(format!("{EXAMPLES}/{folder}/{name}")).unwrap();
             for (constant, value) in constants {
                 let (before, rest) = source.split_once(&format!("{constant} = ")).unwrap();
@@ -159,6 +163,21 @@ fn the_guide_shows_the_python_example() {
     let source = fs::read_to_string(format!("{EXAMPLES}/python/device_poller.py")).unwrap();
     let (_, program) = source.split_once("\"\"\"\n\n").unwrap();
     assert!(include_str!("../../../../../../docs/guides/other-languages.md").contains(program));
+}
+
+/// Users compare this release with that of their copy.
+#[test]
+fn each_file_names_the_release_in_which_it_last_changed() {
+    let frozen = fs::read_dir(format!("{EXAMPLES}/../../tests/released/exec")).unwrap();
+    let releases: Vec<_> = frozen.map(|entry| entry.unwrap().path()).collect();
+    let current = format!("It last changed in n-and-i {}.", env!("CARGO_PKG_VERSION"));
+    for (folder, name) in FILES {
+        let source = fs::read_to_string(format!("{EXAMPLES}/{folder}/{name}")).unwrap();
+        assert!(source.contains("It last changed in n-and-i "), "{name}");
+        let mut copies = releases.iter().flat_map(|release| fs::read_to_string(release.join(name)));
+        let is_released = copies.any(|copy| copy == source);
+        assert!(is_released || source.contains(&current), "{name} must say: {current}");
+    }
 }
 
 #[test]

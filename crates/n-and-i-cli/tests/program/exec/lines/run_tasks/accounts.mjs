@@ -7,6 +7,8 @@ import { runTasks } from "../../../../../../examples/node/run-tasks.mjs";
 
 const block = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
 
+let alternations = 0;
+
 async function waitForGate() {
   console.log("waits for the gate");
   while (!existsSync("gate")) await sleep(20);
@@ -27,6 +29,10 @@ async function work(key, { signal, token }) {
   console.log(`start ${key} ${token}`);
   try {
     if (String(key).startsWith("fails") || existsSync("broken")) throw new Error("a bad account");
+    if (key === "alternates") {
+      await sleep(alternations++ % 2 === 0 ? 0 : 300);
+      throw new Error("a bad account");
+    }
     if (String(key).startsWith("returns")) return;
     if (String(key).startsWith("blocks")) block();
     while (String(key).startsWith("spins") && !signal.aborted) {

@@ -1,6 +1,7 @@
 """A user of `run_tasks`. `../run_tasks.rs` describes its keys and files."""
 
 import asyncio
+import itertools
 import json
 import os
 import time
@@ -9,6 +10,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from run_tasks import run_tasks, to_thread
+
+DELAYS = itertools.cycle([0, 0.3])
 
 
 async def load() -> list[int | str]:
@@ -30,11 +33,28 @@ def wait_for_gate() -> None:
         block()
 
 
+async def fail_after(seconds: float) -> None:
+    await asyncio.sleep(seconds)
+    raise ValueError("a bad account")
+
+
+async def fail_in_group() -> None:
+    task = asyncio.current_task()
+    assert task is not None
+    print(f"cancellations {task.cancelling()}", flush=True)
+    async with asyncio.TaskGroup() as group:
+        group.create_task(fail_after(0))
+
+
 async def work(key: int | str, token: int) -> None:
     print(f"start {key} {token}", flush=True)
     try:
         if str(key).startswith("fails") or Path("broken").exists():
             raise ValueError("a bad account")
+        if key == "alternates":
+            await fail_after(next(DELAYS))
+        if key == "group":
+            await fail_in_group()
         if str(key).startswith("returns"):
             return
         if str(key).startswith("blocks"):

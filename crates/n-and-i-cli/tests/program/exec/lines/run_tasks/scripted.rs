@@ -9,7 +9,7 @@ use n_and_i::Key;
 use n_and_i_test_support::eventually;
 use serde_json::{Value, json};
 
-use super::{Files, LANGUAGES, PARTITIONS, Settings, USUAL, count, locate, running};
+use super::{Files, LANGUAGES, PARTITIONS, QUICK_RETRIES, Settings, USUAL, count, locate, running};
 use crate::child::{Program, json};
 
 /// A program that is connected to the test. Each partition's token is its number.
@@ -191,4 +191,15 @@ fn python_starts_no_more_loads_while_four_hang() {
 
     owner.files.open_gate();
     owner.program.wait_for("start late");
+}
+
+/// Before Python 3.13, a `TaskGroup` that fails leaves a cancellation pending on its task. In
+/// 3.11.2, each later `asyncio.timeout` of that task then raises `CancelledError`.
+#[test]
+fn python_restarts_work_without_the_cancellation_of_a_failed_task_group() {
+    let [python, _] = LANGUAGES;
+    let owner = Owner::start(python, &json!(["group"]), QUICK_RETRIES);
+    eventually("the task restarts", || (owner.starts("group") > 3).then_some(()));
+    let lines = owner.program.stdout();
+    assert!(count(&lines, "cancellations 0") >= 3, "{lines:?}");
 }
