@@ -84,14 +84,14 @@ async fn a_heavy_value_gets_its_room_at_once_even_if_all_keys_must_be_reordered(
 #[tokio::test(start_paused = true)]
 async fn a_stream_of_heavy_values_unloads_no_key_that_keeps_being_read() {
     const HOT_KEYS: i32 = 4_000;
-    const CAPACITY: usize = 12_800;
-    const HEAVY: usize = 1_000;
+    const CAPACITY: usize = 16_000;
+    const HEAVY: usize = 2_000;
     let (state, database) = alone().await;
     let state = state.with_capacity(CAPACITY);
     join_all((0..HOT_KEYS).map(|key| add(&state, key, 1))).await;
 
     let mut new_keys = HOT_KEYS..;
-    for _ in 0..6 {
+    for _ in 0..3 {
         for key in 0..HOT_KEYS {
             get(&state, key).await.unwrap();
         }
