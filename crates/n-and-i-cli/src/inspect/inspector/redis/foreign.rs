@@ -54,7 +54,8 @@ pub(super) async fn find(
 #[derive(Debug)]
 pub(super) enum CounterScan {
     PerSnapshot,
-    /// For `--list`, which takes a snapshot of every group and prints no findings.
+    /// For `--list`, which takes a snapshot of every group and prints findings only for one
+    /// that it cannot read.
     Never,
 }
 

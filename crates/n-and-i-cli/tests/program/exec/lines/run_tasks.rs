@@ -7,7 +7,8 @@
 //! |---|---|
 //! | `fails…` | raises an error |
 //! | `alternates` | raises an error at once and after 0.3 s, in turns |
-//! | `group` | in Python, fails in a `TaskGroup`, and prints `cancellations` with its pending number |
+//! | `watches` | runs until the file `broken` exists, and then raises an error |
+//! | `group` | in Python, prints its pending `cancellations`, and fails after three failed `TaskGroup`s |
 //! | `returns…` | returns at once |
 //! | `blocks…` | blocks the event loop for 20 ms when it starts |
 //! | `spins…` | blocks every turn of the event loop for 20 ms, and prints `a turn passes` |

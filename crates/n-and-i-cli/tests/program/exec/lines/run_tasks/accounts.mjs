@@ -29,6 +29,10 @@ async function work(key, { signal, token }) {
   console.log(`start ${key} ${token}`);
   try {
     if (String(key).startsWith("fails") || existsSync("broken")) throw new Error("a bad account");
+    while (key === "watches" && !signal.aborted) {
+      await sleep(20);
+      if (existsSync("broken")) throw new Error("a bad account");
+    }
     if (key === "alternates") {
       await sleep(alternations++ % 2 === 0 ? 0 : 300);
       throw new Error("a bad account");

@@ -42,8 +42,11 @@ async def fail_in_group() -> None:
     task = asyncio.current_task()
     assert task is not None
     print(f"cancellations {task.cancelling()}", flush=True)
-    async with asyncio.TaskGroup() as group:
-        group.create_task(fail_after(0))
+    for _ in range(3):
+        with suppress(ExceptionGroup):
+            async with asyncio.TaskGroup() as group:
+                group.create_task(fail_after(0))
+    await fail_after(0)
 
 
 async def work(key: int | str, token: int) -> None:
@@ -53,6 +56,10 @@ async def work(key: int | str, token: int) -> None:
             raise ValueError("a bad account")
         if key == "alternates":
             await fail_after(next(DELAYS))
+        while key == "watches":
+            await asyncio.sleep(0.02)
+            if Path("broken").exists():
+                await fail_after(0)
         if key == "group":
             await fail_in_group()
         if str(key).startswith("returns"):

@@ -58,8 +58,13 @@ impl Owner {
     /// Takes a partition away. Returns the replies that come before its release.
     pub(super) fn lose(&mut self, partition: i32) -> Vec<Value> {
         self.send(&json!({"type": "lost", "partition": partition, "id": 1}));
+        self.replies_before("released")
+    }
+
+    /// Reads up to the next reply of this type, and returns the replies before it.
+    pub(super) fn replies_before(&mut self, kind: &str) -> Vec<Value> {
         let replies = std::iter::repeat_with(|| self.reply().unwrap());
-        replies.take_while(|reply| reply["type"] != "released").collect()
+        replies.take_while(|reply| reply["type"] != kind).collect()
     }
 
     /// Skips replies up to the next one of this type.
