@@ -2,7 +2,7 @@
 
 use std::{env, error::Error, time::Duration};
 
-use fred::prelude::{Builder, ClientLike, ReconnectPolicy};
+use fred::prelude::{Builder, ClientLike, EventInterface, ReconnectPolicy};
 use n_and_i_fred::FredRegistry;
 use n_and_i_tokio::{Config, discover, shutdown_signal};
 
@@ -15,8 +15,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let client = Builder::from_config(server)
         .set_policy(ReconnectPolicy::new_exponential(0, 100, 1_000, 2)) // 0: unlimited attempts
         .build()?;
+    // `init` retries every error without a word, even a wrong password.
+    client.on_error(|(error, _)| async move {
+        eprintln!("Redis: {error}");
+        Ok(())
+    });
     client.init().await?;
-    let redis = FredRegistry::new(client)?;
+    let redis = FredRegistry::dedicated(client)?;
     let config = Config::new("feed-reader", Duration::from_secs(5))?;
     let mut peers = discover(redis, config)?.with_graceful_shutdown(shutdown_signal());
 

@@ -24,8 +24,8 @@ pub(crate) const UNANSWERED: Expected = REFUSED.outcomes(&[(Class::GivenUp, 0)])
 pub(crate) const UNHARMED: Expected =
     REFUSED.outcomes(&[(Class::Succeeds, 1)]).leases(Leases::Kept);
 
-/// Both ways to use fred.
-const FRED: &[Client] = &[Client::FredOne, Client::FredPool];
+/// All ways to use fred.
+const FRED: &[Client] = &[Client::FredOne, Client::FredDedicated, Client::FredPool];
 const FRED_WAITS: &str = "While it connects again fred holds calls back. One that runs into its time limit \
     there may have been sent, as far as fred says.";
 const FRED_LIMIT: &str = "fred is given seven eighths of the interval for a call, and then says that it may have \

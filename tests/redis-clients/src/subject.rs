@@ -46,6 +46,8 @@ pub(crate) enum Client {
     RedisFactory,
     /// `FredRegistry::new`, with a `Client`.
     FredOne,
+    /// `FredRegistry::dedicated`.
+    FredDedicated,
     /// `FredRegistry::new`, with a `Pool` of two.
     FredPool,
     /// `RedisRegistry::from_cluster`.
@@ -88,8 +90,9 @@ const fn column(subjects: &'static [Subject]) -> Column {
 }
 
 /// The columns for a single server. How a client and a runtime handle a fault does not depend on
-/// the way of sharing, so partitions are tested with only one subject per client library.
-pub(crate) const OF_ONE_SERVER: [Column; 4] = [
+/// the way of sharing, so partitions are tested with only one subject per client library, and
+/// with both of fred's constructors, which treat partitions differently.
+pub(crate) const OF_ONE_SERVER: [Column; 5] = [
     column(&[
         on(Runtime::Tokio, Client::RedisOne, "redis from_client, Tokio"),
         on(Runtime::Smol, Client::RedisOne, "redis from_client, smol"),
@@ -99,9 +102,15 @@ pub(crate) const OF_ONE_SERVER: [Column; 4] = [
     column(&[
         on(Runtime::Tokio, Client::FredOne, "fred Client, Tokio"),
         on(Runtime::Tokio, Client::FredPool, "fred Pool, Tokio"),
+        on(Runtime::Tokio, Client::FredDedicated, "fred dedicated, Tokio"),
     ]),
     column(&[partitioned(Runtime::Smol, Client::RedisOne, "redis from_client, smol, partitions")]),
     column(&[partitioned(Runtime::Tokio, Client::FredOne, "fred Client, Tokio, partitions")]),
+    column(&[partitioned(
+        Runtime::Tokio,
+        Client::FredDedicated,
+        "fred dedicated, Tokio, partitions",
+    )]),
 ];
 
 /// The columns for a cluster.
@@ -173,6 +182,11 @@ impl Client {
             Self::FredOne => {
                 let client = fred(endpoint).build().expect("a well-formed configuration");
                 AnyRegistry::new(connected(client))
+            }
+            Self::FredDedicated => {
+                let client = fred(endpoint).build().expect("a well-formed configuration");
+                drop(client.connect());
+                AnyRegistry::new(FredRegistry::dedicated(client).expect("a suitable configuration"))
             }
             Self::FredPool => {
                 let pool = fred(endpoint).build_pool(2).expect("a well-formed configuration");

@@ -45,3 +45,13 @@ fn all_adapters_share_one_group() {
         assert_eq!(lines.last().unwrap(), "idle (stopped)", "the last change of {program}");
     }
 }
+
+#[test]
+fn the_program_for_fred_shows_a_wrong_password() {
+    let server = RedisServer::start();
+    let directory = tempfile::tempdir().unwrap();
+    let url = server.url().replace("redis://", "redis://someone:secret@");
+    let process = start("pairs-fred", directory.path(), &url, &[]);
+    eventually("it prints the error", || process.says("WRONGPASS").then_some(()));
+    assert!(!process.says("secret"));
+}

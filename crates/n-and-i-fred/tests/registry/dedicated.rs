@@ -1,0 +1,90 @@
+//! A dedicated client, whose temporary copies are trusted if it has a single server.
+
+use std::time::Duration;
+
+use fred::clients::Client;
+use fred::prelude::{Builder, ClientLike, ReconnectPolicy};
+use fred::types::ClientState;
+use n_and_i::partitions::{Answer, Request, Says};
+use n_and_i::{RegistrationError, Registry, WorkerId};
+use n_and_i_fred::FredRegistry;
+use n_and_i_test_support::{FaultProxy, RedisServer, Sentinel, eventually_async};
+
+use crate::support::{builder, builder_at, group, register};
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+async fn dedicated(builder: &Builder) -> (Client, FredRegistry) {
+    let client = builder.build().unwrap();
+    client.init().await.unwrap();
+    (client.clone(), FredRegistry::dedicated(client).unwrap())
+}
+
+/// Sends the first request of a worker, to which the store answers with an era.
+async fn ask_for_era(registry: &FredRegistry) -> Result<Answer, RegistrationError> {
+    let config = group(Duration::from_secs(60)).with_partitions(4).unwrap();
+    registry.lease(config.group(), Request::new(WorkerId::from_u128(1), Says::Stays)).await
+}
+
+/// Makes the client's connection silent, and lets the registry notice. The client must have a
+/// policy that keeps it from reconnecting, so that only a copy can get an answer.
+async fn silence(proxy: &FaultProxy, registry: &FredRegistry) {
+    proxy.silence();
+    register(registry, &group(Duration::from_millis(100))).await.unwrap_err();
+}
+
+fn never_reconnecting(mut builder: Builder) -> Builder {
+    builder.set_policy(ReconnectPolicy::new_constant(0, 3_600_000));
+    builder
+}
+
+#[tokio::test]
+async fn a_copy_announces_the_era_of_an_empty_server() {
+    let [old, new] = [(); 2].map(|()| RedisServer::start());
+    let proxy = FaultProxy::start(old.port());
+    let (_client, registry) = dedicated(&never_reconnecting(builder(proxy.port()))).await;
+    ask_for_era(&registry).await.unwrap();
+
+    proxy.redirect(new.port());
+    silence(&proxy, &registry).await;
+    let answer = ask_for_era(&registry).await;
+    assert!(matches!(answer, Ok(Answer::NewEra { .. })), "{answer:?}");
+    assert_eq!(new.command::<u64>(&["DBSIZE"]), 1);
+}
+
+#[tokio::test]
+async fn a_copy_takes_over_while_a_reconnect_hangs() {
+    let server = RedisServer::start();
+    let proxy = FaultProxy::start(server.port());
+    let mut builder = builder(proxy.port());
+    builder.with_connection_config(|config| {
+        config.connection_timeout = HOUR;
+        config.internal_command_timeout = HOUR;
+    });
+    let (client, registry) = dedicated(&builder).await;
+
+    proxy.silence_new(true);
+    let opened = proxy.connections();
+    server.command::<u64>(&["CLIENT", "KILL", "TYPE", "normal"]);
+    eventually_async("the client reconnects", || (proxy.connections() > opened).then_some(()))
+        .await;
+    proxy.silence_new(false);
+
+    let answer = ask_for_era(&registry).await;
+    assert!(matches!(answer, Ok(Answer::NewEra { .. })), "{answer:?}");
+    assert_eq!(client.state(), ClientState::Connecting);
+}
+
+#[tokio::test]
+async fn a_copy_that_sentinels_have_led_announces_no_era() {
+    let server = RedisServer::start();
+    let proxy = FaultProxy::start(server.port());
+    let sentinel = Sentinel::watching(proxy.port(), "");
+    let url = format!("redis-sentinel://{}?sentinelServiceName=primary", sentinel.address());
+    let (_client, registry) = dedicated(&never_reconnecting(builder_at(&url))).await;
+    ask_for_era(&registry).await.unwrap();
+
+    silence(&proxy, &registry).await;
+    let error = ask_for_era(&registry).await.unwrap_err();
+    assert!(format!("{error:?}").contains("cannot confirm the group's era"), "{error:?}");
+}
