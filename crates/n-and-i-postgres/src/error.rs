@@ -114,6 +114,7 @@ const NO_PERMISSION: &str = "42501";
 const NO_FUNCTION: &str = "42883";
 const READ_ONLY: &str = "25006";
 const UNSUPPORTED: &str = "0A000";
+const SYSTEM: &str = "58000";
 const INTERNAL: &str = "XX000";
 const GRANTS: &str = ". GRANT USAGE ON SCHEMA n_and_i TO worker; \
     GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA n_and_i TO worker; \
@@ -193,6 +194,15 @@ fn is_proxy_outage(error: &Error) -> bool {
     is_from_proxy(error) && !is_misconfigured(error)
 }
 
+/// Whether `PgCat` cannot reach its servers. It uses the same SQLSTATE for a mistyped database or
+/// user, with the message `No pool configured`.
+fn is_pgcat_outage(error: &Error) -> bool {
+    // The first comes at the login, if `PgCat` has never reached a server. Otherwise the login
+    // succeeds, and a query gets the second.
+    const OUTAGES: [&str; 2] = ["Pool down", "could not get connection from the pool"];
+    code(error) == SYSTEM && OUTAGES.iter().any(|start| text(error).starts_with(start))
+}
+
 /// Whether credentials, database name or TLS settings are wrong.
 fn is_misconfigured(error: &Error) -> bool {
     // PgBouncer uses one SQLSTATE for refusals and outages alike, so only the text tells a refusal.
@@ -248,7 +258,7 @@ pub(crate) fn is_transient(error: &Error) -> bool {
     match error {
         _ if is_misconfigured(error) => false,
         Error::Io(_) | Error::PoolTimedOut => true,
-        _ if is_proxy_outage(error) => true,
+        _ if is_proxy_outage(error) || is_pgcat_outage(error) => true,
         // If the server's message is not UTF-8, sqlx reports a protocol error and drops the
         // SQLSTATE. The message may be a translation of "the database system is starting up", so
         // retry.

@@ -231,8 +231,10 @@ pub(crate) fn is_transient(error: &RedisError) -> bool {
     const CODES: [&str; 5] = ["LOADING", "MASTERDOWN", "CLUSTERDOWN", "TRYAGAIN", "BUSY"];
     // These errors can be recognized only by their text.
     const WORDS: [&str; 2] = ["max number of clients", "is busy running"];
+    // Envoy answers with these, without a code, while it cannot reach Redis.
+    const OF_ENVOY: [&str; 2] = ["no upstream host", "upstream failure"];
     if let Some(line) = line(error) {
-        return CODES.iter().any(|code| line.starts_with(code))
+        return CODES.iter().chain(&OF_ENVOY).any(|start| line.starts_with(start))
             || WORDS.iter().any(|words| line.contains(words));
     }
     error.is_timeout()

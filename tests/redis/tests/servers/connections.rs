@@ -1,7 +1,7 @@
 //! Every way to reach a server that redis-rs offers.
 
 use std::fs;
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::thread;
 use std::time::Duration;
@@ -9,7 +9,8 @@ use std::time::Duration;
 use n_and_i::{Config, RegistrationError};
 use n_and_i_redis::{ConnectError, RedisRegistry};
 use n_and_i_test_support::{
-    Event, Group, Log, Port, Process, RedisCluster, RedisServer, eventually, eventually_async,
+    Event, FaultProxy, Group, Log, Port, Process, RedisCluster, RedisServer, eventually,
+    eventually_async,
 };
 use tracing::Level;
 
@@ -248,6 +249,41 @@ async fn a_redis_that_is_away_is_waited_for() {
     server.restart();
     let error = connecting.await.unwrap().unwrap_err();
     assert!(matches!(error, ConnectError::Refused { .. }), "{error:?}");
+}
+
+/// Starts a mock of Envoy that answers each command with this error. Returns its port.
+fn envoy_without_redis(error: &'static str) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            thread::spawn(move || {
+                let lines = BufReader::new(&client).lines().map_while(Result::ok);
+                for _command in lines.filter(|line| line.starts_with('*')) {
+                    // The client may have gone already.
+                    let _ = write!(&client, "-{error}\r\n");
+                }
+            });
+        }
+    });
+    port
+}
+
+#[tokio::test]
+async fn connect_waits_while_envoy_cannot_reach_redis() {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let server = RedisServer::start();
+    for error in ["no upstream host", "upstream failure"] {
+        let proxy = FaultProxy::start(envoy_without_redis(error));
+        let url = format!("redis://127.0.0.1:{}", proxy.port());
+        let connecting = tokio::spawn(RedisRegistry::connect(url));
+        // redis-rs takes the first word for a code, and prints it apart.
+        let (_, rest) = error.split_once(' ').unwrap();
+        warned(&log, proxy.port(), rest).await;
+        proxy.redirect(server.port());
+        connecting.await.unwrap().unwrap();
+    }
 }
 
 #[tokio::test]

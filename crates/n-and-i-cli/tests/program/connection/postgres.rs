@@ -75,23 +75,39 @@ fn drain_waits_for_a_slow_connection() {
     assert!(output.contains("--force"), "{output}");
 }
 
-#[test]
-fn a_worker_waits_out_an_outage_of_a_proxy_but_not_its_refusal() {
-    let proxy =
-        FaultProxy::start(failing_pooler(FailsAt::Login, "XX000", "Tenant or user not found"));
+/// Checks that `exec` fails on the pooler's `refusal`, and waits through each of its `outages`.
+fn check_pooler(code: &str, refusal: &str, outages: &[(FailsAt, &str)]) {
+    let proxy = FaultProxy::start(failing_pooler(FailsAt::Login, code, refusal));
     let database = TestDatabase::create();
     let url =
         database.url().replace(&format!(":{}/", database.port()), &format!(":{}/", proxy.port()));
     let mut refused = Program::run(&mut worker(&["--postgres", &url]));
     assert_eq!(refused.end().code(), Some(1));
-    refused.wait_for_error("Tenant or user not found");
+    refused.wait_for_error(refusal);
 
-    proxy.redirect(failing_pooler(FailsAt::Login, "XX000", "Couldn't connect to compute node"));
-    let waiting = Program::run(&mut worker(&["--postgres", &url]));
-    let warning = waiting.wait_for_error("compute node");
-    assert!(warning.contains("waiting for PostgreSQL"), "{warning}");
-    proxy.redirect(database.port());
-    waiting.wait_for("working");
+    for &(at, outage) in outages {
+        proxy.redirect(failing_pooler(at, code, outage));
+        let waiting = Program::run(&mut worker(&["--postgres", &url]));
+        let warning = waiting.wait_for_error(outage);
+        assert!(warning.contains("waiting for PostgreSQL"), "{warning}");
+        proxy.redirect(database.port());
+        waiting.wait_for("working");
+    }
+}
+
+#[test]
+fn a_worker_waits_out_an_outage_of_a_proxy_but_not_its_refusal() {
+    let outage = (FailsAt::Login, "Couldn't connect to compute node");
+    check_pooler("XX000", "Tenant or user not found", &[outage]);
+}
+
+#[test]
+fn a_worker_waits_for_the_servers_of_pgcat_but_not_for_a_missing_pool() {
+    let outages = [
+        (FailsAt::Login, "Pool down for database: feeds, user: worker"),
+        (FailsAt::Query, "could not get connection from the pool - AllServersDown"),
+    ];
+    check_pooler("58000", "No pool configured for database: feed, user: worker", &outages);
 }
 
 #[test]
