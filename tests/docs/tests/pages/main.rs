@@ -9,6 +9,7 @@ mod layouts;
 mod links;
 mod manifests;
 mod monitoring;
+mod pool;
 mod programs;
 mod sql;
 mod support;
