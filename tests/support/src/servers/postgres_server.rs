@@ -153,6 +153,11 @@ impl PostgresServer {
         replica.stop();
         swap(&mut self.directory, &mut replica.directory);
         self.restart();
+        self.promote();
+    }
+
+    /// Makes this replica a primary.
+    pub fn promote(&self) {
         let mut promote = program("pg_ctl");
         promote.args(["promote", "--wait", "--silent", "--pgdata"]).arg(self.data());
         run(promote);

@@ -29,6 +29,7 @@ struct State {
     age: AtomicU32,
     silences_new: AtomicBool,
     is_cut: AtomicBool,
+    is_stalled: AtomicBool,
     opening_delay_millis: AtomicU64,
     answer_delay_millis: AtomicU64,
     postgres_delay_millis: AtomicU64,
@@ -94,6 +95,11 @@ impl FaultProxy {
         self.state.opening_delay_millis.store(millis, Ordering::SeqCst);
     }
 
+    /// Sets whether all data is held back, on open and on new connections. Nothing is lost.
+    pub fn stall(&self, is_stalled: bool) {
+        self.state.is_stalled.store(is_stalled, Ordering::SeqCst);
+    }
+
     /// Lets nothing through until [`heal`](Self::heal), on open and on new connections. Unlike with
     /// [`silence`](Self::silence), one end does not even learn that the other has closed.
     pub fn cut(&self) {
@@ -157,6 +163,12 @@ impl State {
         is_due
     }
 
+    fn wait_out_stall(&self) {
+        while self.is_stalled.load(Ordering::SeqCst) {
+            thread::sleep(Duration::from_millis(10));
+        }
+    }
+
     fn fate_of_request(&self, request: &[u8]) -> Fate {
         const COMMAND: &[u8] = b"$7\r\nEVALSHA\r\n$40\r\n";
         const SHA_LENGTH: usize = 40;
@@ -196,12 +208,14 @@ fn forward(client: TcpStream, server: TcpStream, state: Arc<State>) {
         pump(from_client, server, &outbound.is_cut, |request| {
             outbound.requests.fetch_add(1, Ordering::SeqCst);
             thread::sleep(std::mem::take(&mut delay));
+            outbound.wait_out_stall();
             let silent = starts_silent || outbound.age.load(Ordering::SeqCst) != opened;
             if silent { Fate::Swallowed } else { outbound.fate_of_request(request) }
         });
     });
     thread::spawn(move || {
         pump(from_server, client, &state.is_cut, |answer| {
+            state.wait_out_stall();
             if state.age.load(Ordering::SeqCst) != opened {
                 return Fate::Swallowed;
             }
