@@ -54,3 +54,12 @@ async fn queries_that_time_out_on_silent_connections_free_their_slots() {
 
     sqlx::query("SELECT 1").execute(&pool).await.unwrap();
 }
+
+/// Otherwise each query that the client gives up would keep a connection on the server.
+#[tokio::test]
+async fn the_server_ends_a_query_that_takes_too_long() {
+    let database = TestDatabase::create();
+    let pool = snippet::pool(parse_url(&database.url()).unwrap());
+    let error = sqlx::query("SELECT pg_sleep(600)").execute(&pool).await.unwrap_err();
+    assert!(error.to_string().contains("statement timeout"), "{error}");
+}

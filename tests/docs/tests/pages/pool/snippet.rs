@@ -1,10 +1,13 @@
 use std::{io, time::Duration};
 
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
-use sqlx::{Connection, PgConnection, PgPool};
+use sqlx::{Connection, Executor, PgConnection, PgPool};
 
 pub fn pool(options: PgConnectOptions) -> PgPool {
     PgPoolOptions::new()
+        .after_connect(|connection, _| {
+            Box::pin(async { connection.execute("SET statement_timeout = '5s'").await.map(drop) })
+        })
         .test_before_acquire(false)
         .before_acquire(|connection, _| Box::pin(ping(connection)))
         .after_release(|connection, _| Box::pin(ping(connection)))
