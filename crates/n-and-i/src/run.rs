@@ -18,7 +18,7 @@
 
 pub(crate) mod backoff;
 pub(crate) mod budget;
-mod detached;
+mod early_returns;
 pub(crate) mod outcome;
 mod run_each;
 mod run_lease;

@@ -27,6 +27,7 @@ mod shapes;
 mod shards;
 mod shutdown;
 mod singleton;
+mod slips;
 mod spawn;
 mod start_rate;
 mod sweep;
