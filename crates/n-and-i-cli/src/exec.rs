@@ -19,6 +19,7 @@ mod credentials;
 mod each;
 mod files;
 mod health;
+mod inherited;
 mod keeper;
 mod limits;
 mod lines;
@@ -122,6 +123,7 @@ pub(crate) async fn run(exec: Exec) -> io::Result<ExitCode> {
             return Ok(refuse(&exec.words[0], why, code));
         }
         limits::warn(&exec.group);
+        inherited::warn(&exec.group);
         return supervisor::run(exec.restart, &files).await;
     };
     if let Group::Each(config) = &exec.group

@@ -10,6 +10,8 @@ pub(crate) struct Signals {
     interrupt: tokio::signal::unix::Signal,
     #[cfg(unix)]
     terminate: tokio::signal::unix::Signal,
+    #[cfg(unix)]
+    quit: Option<tokio::signal::unix::Signal>,
     /// When the latest signal arrived.
     #[cfg(unix)]
     came: Option<std::time::Instant>,
@@ -26,8 +28,15 @@ impl Signals {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
+            quit: None,
             came: None,
         })
+    }
+
+    /// Also listens for SIGQUIT, which is the stop signal of some container images.
+    pub(crate) fn listen_with_quit() -> io::Result<Self> {
+        use tokio::signal::unix::{SignalKind, signal};
+        Ok(Self { quit: Some(signal(SignalKind::quit())?), ..Self::listen()? })
     }
 
     /// Cancel safe.
@@ -36,6 +45,7 @@ impl Signals {
             tokio::select! {
                 _ = self.interrupt.recv() => {}
                 _ = self.terminate.recv() => {}
+                Some(()) = async { self.quit.as_mut()?.recv().await } => {}
             }
             let before = self.came.replace(std::time::Instant::now());
             if before.is_none_or(|at| at.elapsed() >= DEBOUNCE) {

@@ -49,7 +49,9 @@ pub(super) fn below(role: &str) -> io::Result<(CommandWrap, UnixStream)> {
 /// triggers a shutdown.
 pub(super) fn parent_socket() -> io::Result<UnixStream> {
     // A service manager sends these signals to every process of the service.
-    for kind in [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup()] {
+    for kind in
+        [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::quit(), SignalKind::hangup()]
+    {
         // Registering a handler disables the default action permanently.
         drop(signal(kind)?);
     }

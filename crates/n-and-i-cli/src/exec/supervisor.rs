@@ -30,7 +30,7 @@ const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// Restarts the worker until it exits normally.
 pub(super) async fn run(restart: Restart, files: &Files) -> io::Result<ExitCode> {
-    let mut signals = Signals::listen()?;
+    let mut signals = Signals::listen_with_quit()?;
     let mut processes = Processes::adopt()?;
     let mut is_stopping = false;
     loop {

@@ -20,6 +20,8 @@ mod old_location;
 mod postgres;
 mod progress;
 mod readiness;
+#[cfg(target_os = "linux")]
+mod slips;
 pub(crate) mod timing;
 
 use std::collections::BTreeSet;
@@ -84,7 +86,9 @@ fn the_program_has_arguments_and_output_but_no_input() {
     let is_about_store =
         |line: &str| line.contains("registration failed") || line.contains("store is back");
     let others: Vec<_> = rest.lines().filter(|line| !is_about_store(line)).collect();
-    assert!(matches!(others[..], [line] if line.contains("worker has tasks")), "{told}");
+    let [warning, progress] = others[..] else { panic!("{told}") };
+    assert!(warning.contains("interval is very long"), "{told}");
+    assert!(progress.contains("worker has tasks"), "{told}");
 }
 
 #[test]

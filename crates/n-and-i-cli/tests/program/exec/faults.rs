@@ -157,7 +157,7 @@ fn signals_to_the_worker_and_blocked_ones_change_nothing() {
     let mut supervisor = Program::run(blocked.env_remove("REDIS_URL").stdin(Stdio::null()));
     supervisor.wait_for("started");
     // A service manager signals every process of a unit.
-    for signal in [Signal::TERM, Signal::INT, Signal::HUP] {
+    for signal in [Signal::TERM, Signal::INT, Signal::QUIT, Signal::HUP] {
         send(worker(&supervisor), signal);
     }
     supervisor.signal(Signal::TERM);

@@ -55,6 +55,17 @@ fn as_the_first_process_it_reaps_and_takes_signals() {
     assert_eq!(outer.stdout(), ["started", "drained"]);
 }
 
+/// The first process of a namespace ignores every signal for which it has no handler.
+#[test]
+fn as_the_first_process_it_stops_on_sigquit() {
+    let server = vacant_server();
+    let wrapper = shell(&server, LONG_INTERVAL, &["--partitions=1"], DRAINS);
+    let mut outer = contained(&["--mount-proc"], &wrapper);
+    outer.wait_for("started");
+    send(worker(&outer), Signal::QUIT);
+    assert_eq!(outer.end().code(), Some(3), "{:?}", outer.stderr());
+}
+
 #[test]
 fn killed_as_the_first_process_it_leaves_nothing() {
     let server = vacant_server();

@@ -1,0 +1,77 @@
+//! Slips in the set-up of `exec`, and in that of its image.
+
+use n_and_i_test_support::RedisServer;
+use rustix::process::Signal;
+
+use crate::child::Program;
+use crate::exec::faults::{children, worker};
+use crate::exec::timing::{LONG_INTERVAL, vacant_server};
+use crate::exec::{DRAINS, send, shell, start_shell};
+
+const INHERITS: &str = "program inherits variables of the other way of sharing";
+const STRAY: &str = "name or prefix has stray characters";
+
+fn lines_with(worker: &Program, text: &str) -> Vec<String> {
+    worker.stderr().into_iter().filter(|line| line.contains(text)).collect()
+}
+
+#[test]
+fn sigquit_to_every_process_of_exec_drains_the_program_with_its_stop_signal() {
+    let server = vacant_server();
+    let mut supervisor = start_shell(&server, LONG_INTERVAL, &["--partitions=1", "--each"], DRAINS);
+    supervisor.wait_for("started");
+    let worker = worker(&supervisor);
+    let [keeper] = children(worker)[..] else { panic!("one keeper") };
+    for process in [keeper, worker, supervisor.pid()] {
+        send(process, Signal::QUIT);
+    }
+    assert_eq!(supervisor.end().code(), Some(3), "{:?}", supervisor.stderr());
+    assert_eq!(supervisor.stdout(), ["started", "drained"]);
+}
+
+#[test]
+fn an_inherited_pair_causes_one_warning_and_reaches_every_program() {
+    let server = vacant_server();
+    let script = r#"echo "$N_AND_I_PARTITION has $N_AND_I_N"; exec sleep 600"#;
+    let mut command = shell(&server, LONG_INTERVAL, &["--partitions=2", "--each"], script);
+    let worker = Program::run(command.env("N_AND_I_N", "1").env("N_AND_I_I", ""));
+    worker.wait_for("0 has 1");
+    worker.wait_for("1 has 1");
+    worker.wait_for_error("worker has tasks");
+    let [warning] = &lines_with(&worker, INHERITS)[..] else { panic!("{:?}", worker.stderr()) };
+    assert!(warning.contains(r#"variables="N_AND_I_N""#), "{warning}");
+}
+
+#[test]
+fn inherited_partitions_cause_a_warning_with_pairs() {
+    let server = RedisServer::start();
+    let mut command = shell(&server, "1s", &[], DRAINS);
+    let worker = Program::run(command.env("N_AND_I_PARTITIONS", "0,1"));
+    assert!(worker.wait_for_error(INHERITS).contains("N_AND_I_PARTITIONS"));
+}
+
+#[test]
+fn a_prefix_from_a_file_is_shown_escaped_and_still_works() {
+    let server = RedisServer::start();
+    let worker = start_shell(&server, "200ms", &["--partitions=1", "--prefix", "prod:\r"], DRAINS);
+    let warning = worker.wait_for_error(STRAY);
+    assert!(warning.contains(r#"setting="prefix" value="prod:\r""#), "{warning}");
+    worker.wait_for("started");
+}
+
+#[test]
+fn a_healthy_rollout_is_taken_for_no_slip() {
+    for options in [&["-v"][..], &["-v", "--partitions=2"], &["-v", "--partitions=2", "--each"]] {
+        let server = RedisServer::start();
+        let mut old = start_shell(&server, "500ms", options, DRAINS);
+        old.wait_for("started");
+        let new = start_shell(&server, "500ms", options, DRAINS);
+        new.wait_for_error("discover started");
+        old.signal(Signal::TERM);
+        old.end();
+        new.wait_for("started");
+        for slip in [INHERITS, STRAY, "interval is very long", "work returned early"] {
+            assert_eq!([lines_with(&old, slip), lines_with(&new, slip)].concat(), [""; 0]);
+        }
+    }
+}
