@@ -18,6 +18,7 @@ mod partitions;
 mod placement;
 mod report;
 mod similar;
+mod takeover;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -33,6 +34,7 @@ use serde::Serialize;
 
 use crate::connection::Store;
 use crate::escape;
+use crate::inspect::analyzer::LONGEST_WAIT;
 use crate::inspect::finding::Finding;
 use crate::inspect::group::State;
 use crate::inspect::inspector::Inspector;
@@ -103,6 +105,9 @@ async fn poll_group(inspection: Inspection) -> io::Result<ExitCode> {
         store.warn_of_ignored_parameters();
     }
     let mut inspector = Inspector::new(store, config.clone(), partitions);
+    if watch {
+        inspector.repeat_scans();
+    }
     let mut printed = String::new();
     let mut end = None;
     loop {
@@ -117,12 +122,13 @@ async fn poll_group(inspection: Inspection) -> io::Result<ExitCode> {
             }
         } else if !report.needs_another_look
             && report.open.is_none_or(|open| {
-                // With counters, one more interval may show whether the group has settled.
-                let is_unclear = report.state == Some(State::Starting) && report.size.is_none();
-                let more = intervals.unwrap_or(u32::from(is_unclear));
+                let more = intervals.unwrap_or(u32::from(is_unclear(&report) && is_quick(&report)));
                 open.interval >= *end.get_or_insert(open.interval + u64::from(more))
             })
         {
+            if intervals.is_none() && is_unclear(&report) && !is_quick(&report) {
+                report.unchecked.push(NOT_AWAITED.to_owned());
+            }
             report.similar = inspector.similar().await;
             return match owner_of {
                 None => {
@@ -136,6 +142,20 @@ async fn poll_group(inspection: Inspection) -> io::Result<ExitCode> {
         tokio::time::sleep(pause(&report)).await;
     }
 }
+
+/// Returns whether the group has counters, and only the end of the open interval can show whether
+/// it has settled.
+fn is_unclear(report: &Report) -> bool {
+    report.state == Some(State::Starting) && report.size.is_none()
+}
+
+/// Returns whether the group's interval is so short that a user would wait for its end.
+fn is_quick(report: &Report) -> bool {
+    report.interval_ms.is_none_or(|millis| Duration::from_millis(millis) <= LONGEST_WAIT)
+}
+
+const NOT_AWAITED: &str = "whether the number of workers is steady, which shows only when this long \
+    interval ends: --intervals 1 waits for that";
 
 /// Returns the time until the next snapshot.
 fn pause(report: &Report) -> Duration {

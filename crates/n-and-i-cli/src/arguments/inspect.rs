@@ -84,7 +84,8 @@ States of a worker:
 Limits:
   - A single snapshot taken during a deployment can look like a stall, so inspect may watch the
     group for a third of an interval before it reports. If the interval is longer than 90 s, it does
-    not wait, and prints an unchecked line instead.
+    not wait, and prints an unchecked line instead. For a group with pairs that is starting, it
+    waits until the interval ends, but only if that is at most 30 s long.
   - It waits 15 s for a connection, including the DNS lookup, and 5 s for an answer. Each sentinel
     has 5 s for both.
   - Partitions without an owner usually show only with --watch or --intervals 6.
@@ -95,7 +96,7 @@ Limits:
   - It connects to no worker, and cannot see workers that use another server. If the workers can
     reach an address but a gateway cannot, only the gateway's log and metrics show that.
   - On Redis, it needs the permission to SCAN to find workers of another implementation that use a
-    different interval. It searches only about 20,000 keys.
+    different interval. It searches only about 20,000 keys: once, or once a minute with --watch.
   - It reads the failover settings of the group's primary and of the sentinels in the URL, so list
     all sentinels there. It does not check replicas or other cluster nodes, and learns of
     disconnected replicas only from sentinels or a cluster. It cannot tell whether automatic

@@ -9,7 +9,11 @@ use crate::inspect::group::History;
 use crate::inspect::moving::{Move, is_guard};
 use crate::inspect::partitions::Symptoms;
 use crate::inspect::report::Report;
+use crate::inspect::takeover::describe_wait;
 use crate::inspect::work::Work;
+
+/// How long a report may be delayed to confirm a symptom or a state, unless the user asks for more.
+pub(super) const LONGEST_WAIT: Duration = Duration::from_secs(30);
 
 /// Turns stored data into a state and findings.
 #[derive(Debug)]
@@ -61,10 +65,13 @@ impl Analyzer {
         }
         if let Some(wanted) = self.partitions.filter(|&wanted| terms.partitions() != Some(wanted)) {
             let group = sharing(terms.partitions());
+            let interval = Duration::from_millis(terms.interval_millis());
+            let wait = describe_wait(terms, Terms::new(interval, Some(wanted)));
             wrong(
                 format!("the group shares by {group}: it refuses workers with {wanted} partitions"),
-                "give all workers the same number of partitions, or stop those with the other one: the name is \
-                 free some intervals later",
+                &format!(
+                    "give all workers the same number of partitions, or stop those with the other one. {wait}"
+                ),
             );
         }
         for (workers, theirs) in counted(&refused) {
@@ -78,8 +85,10 @@ impl Analyzer {
                     format!(
                         "{workers} refused: configured for {theirs}, but the group shares by {terms}"
                     ),
-                    "give all workers the same configuration; the right ones take over some intervals after \
-                     the last wrong one is gone",
+                    &format!(
+                        "give all workers the same configuration. {}",
+                        describe_wait(terms, theirs)
+                    ),
                 );
             }
         }

@@ -39,6 +39,13 @@ impl Inspector {
         }
     }
 
+    /// Repeats the scan for other implementations' counters from time to time, for `--watch`.
+    pub(super) fn repeat_scans(&mut self) {
+        if let Source::Redis(redis) = &mut self.source {
+            redis.repeat_scans();
+        }
+    }
+
     pub(super) async fn snapshot(&mut self) -> Report {
         let mut report = self.source.snapshot(&mut self.analyzer).await;
         // These come first, because a wrong URL may be the cause of the other findings.

@@ -9,6 +9,7 @@ mod observer;
 mod placement;
 mod stalls;
 mod store;
+mod takeover;
 
 use crate::inspect::group::State;
 use crate::inspect::report::{Member, Report};

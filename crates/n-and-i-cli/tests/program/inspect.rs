@@ -8,6 +8,7 @@ mod foreign;
 mod group;
 mod leases;
 mod list;
+mod long_waits;
 mod moves;
 mod placement;
 mod postgres;

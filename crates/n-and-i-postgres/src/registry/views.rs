@@ -26,9 +26,11 @@ impl PostgresRegistry {
         connection: &mut PgConnection,
         group: &Group,
     ) -> sqlx::Result<Option<View>> {
-        let mut reply = fetch(connection, &view::read(group, Format::Annotated)).await;
+        // The leading `SET` makes a proxy choose the primary, as it does for workers.
+        let read = |format| format!("{LOCAL_COMMIT}{}", view::read(group, format));
+        let mut reply = fetch(connection, &read(Format::Annotated)).await;
         if reply.as_ref().is_err_and(error::may_lack_notes) {
-            reply = fetch(connection, &view::read(group, Format::Basic)).await;
+            reply = fetch(connection, &read(Format::Basic)).await;
         }
         reply?.first().map(|reply| view::parse_view(reply)).transpose()
     }

@@ -211,7 +211,8 @@ impl PostgresServer {
         self.directory.path().join("postgres.log")
     }
 
-    fn output(&self) -> String {
+    /// Returns what the server has logged since its latest start.
+    pub fn output(&self) -> String {
         fs::read_to_string(self.log_file()).unwrap_or_default()
     }
 }

@@ -7,6 +7,7 @@ use std::fmt::Write;
 
 use n_and_i::Group;
 use n_and_i_postgres::{ConnectError, PostgresRegistry};
+use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, Error, PgConnection, Row};
 use tokio::time::timeout;
 
@@ -225,7 +226,7 @@ async fn in_time<T>(query: impl Future<Output = Result<T, Error>>) -> Result<T, 
 }
 
 async fn tags(connection: &mut PgConnection, sql: &'static str) -> Result<Vec<String>, Error> {
-    sqlx::raw_sql(sql).fetch_all(connection).await?.iter().map(|row| row.try_get(0)).collect()
+    fetch_all(connection, sql).await?.iter().map(|row| row.try_get(0)).collect()
 }
 
 /// Returns whether the server was promoted or recovered from a crash since it started, if it tells.
@@ -296,11 +297,18 @@ fn is_missing(error: &Error) -> bool {
     ["3F000", "42883", "42P01"].contains(&&*code(error))
 }
 
-/// Returns the first column of the first row. Uses the simple query protocol, which works through
-/// poolers.
+/// Returns the first column of the first row.
 async fn fetch(connection: &mut PgConnection, sql: &str) -> Result<Option<String>, Error> {
-    let row = sqlx::raw_sql(AssertSqlSafe(sql.to_owned())).fetch_optional(connection).await?;
-    row.map(|row| row.try_get(0)).transpose()
+    fetch_all(connection, sql).await?.first().map(|row| row.try_get(0)).transpose()
+}
+
+/// Runs a query on the server that workers reach.
+///
+/// The simple query protocol works through poolers. A proxy that balances reads, such as Pgpool-II,
+/// may send a lone `SELECT` to a replica, so the message starts with the same `SET` as a worker's.
+async fn fetch_all(connection: &mut PgConnection, sql: &str) -> Result<Vec<PgRow>, Error> {
+    let message = format!("SET LOCAL synchronous_commit = local; {sql}");
+    sqlx::raw_sql(AssertSqlSafe(message)).fetch_all(connection).await
 }
 
 /// Returns the group's stored name as an injection-safe SQL expression.

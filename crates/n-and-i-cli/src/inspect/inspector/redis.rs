@@ -14,7 +14,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{ErrorKind, FromRedisValue, InfoDict, RedisError};
 use redis::{RedisResult, ServerErrorKind, cmd};
 
-use self::foreign::CounterScan;
+use self::foreign::{CounterScan, Frequency};
 use self::replication::SentinelCache;
 use self::table::Table;
 use super::server;
@@ -64,8 +64,12 @@ impl RedisSource {
             trial: None,
             sentinels: SentinelCache::default(),
             silence: Silence::default(),
-            counter_scan: CounterScan::PerSnapshot,
+            counter_scan: CounterScan::new(Frequency::Once),
         }
+    }
+
+    pub(super) fn repeat_scans(&mut self) {
+        self.counter_scan = CounterScan::new(Frequency::EachMinute);
     }
 
     pub(super) async fn snapshot(&mut self, analyzer: &mut Analyzer, report: &mut Report) {
@@ -91,7 +95,7 @@ impl RedisSource {
 
     /// Connects, and returns the tags of all groups. In a cluster, they are ordered by primary.
     pub(super) async fn all_tags(&mut self) -> Result<Vec<String>, Finding> {
-        self.counter_scan = CounterScan::Never;
+        self.counter_scan = CounterScan::new(Frequency::Never);
         let opened = self.locator.connect_to_primaries(&redis_timeouts()).await;
         let mut tags = Vec::new();
         for primary in opened.map_err(|error| self.unreachable(&error.into()))? {
@@ -141,11 +145,11 @@ impl RedisSource {
 
         let now_millis = raw.as_ref().map_or(0, |(now, ..)| now / 1_000);
         let terms = raw.and_then(|raw| examine(analyzer, report, raw, table));
-        if let Some(terms) = terms.filter(|terms| terms.partitions().is_some())
+        if let Some(terms) = terms
             && report.state != Some(State::Absent)
         {
             let group = analyzer.config.group();
-            let scan = &self.counter_scan;
+            let scan = &mut self.counter_scan;
             let finding = foreign::find(&mut connection, scan, group, terms, now_millis).await?;
             report.findings.extend(finding);
         }

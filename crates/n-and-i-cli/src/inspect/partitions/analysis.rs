@@ -1,16 +1,12 @@
 //! Derives a group's state from its lease table.
 
-use std::time::Duration;
-
 use super::Leases;
-use crate::inspect::analyzer::{Analyzer, NO_LOSS_DETECTION};
+use crate::inspect::analyzer::{Analyzer, LONGEST_WAIT, NO_LOSS_DETECTION};
 use crate::inspect::group::{Open, State};
 use crate::inspect::moving::Move;
 use crate::inspect::placement;
 use crate::inspect::report::Report;
 
-/// How long a report may be delayed to confirm a symptom.
-const LONGEST_WAIT: Duration = Duration::from_secs(30);
 const UNCONFIRMED: &str =
     "work may have stalled, or workers are just changing: --intervals 2 looks long enough to tell";
 

@@ -1,13 +1,14 @@
-//! Workers of another implementation that count under the name of a partitioned group.
+//! Workers of another implementation that count under a group's name, but outside the group.
 
 use std::time::Duration;
 
 use n_and_i::Config;
 use n_and_i::partitions::Says;
-use n_and_i_test_support::RedisServer;
+use n_and_i_test_support::{RedisServer, eventually};
 
 use super::scripted::{Store, Worker};
-use super::{has_problems, report};
+use super::{has_problems, report, settled_report, worker};
+use crate::child::Program;
 
 const HOUR: u64 = 3_600;
 const PREFIX: &str = "[é]*:";
@@ -64,4 +65,31 @@ fn the_counters_of_a_former_group_are_no_finding() {
             assert_problems(&server.url(), &[]);
         });
     }
+}
+
+#[test]
+fn a_counter_of_another_interval_is_a_finding_beside_pairs() {
+    let server = RedisServer::start();
+    let _worker = worker(&server.url(), None);
+    has_problems(&settled_report(&server.url(), &[]), &[]);
+
+    let hour = server.present_interval(Duration::from_secs(HOUR));
+    server.command::<u64>(&["INCR", &format!("{{x}}:{hour}")]);
+    let report = settled_report(&server.url(), &[]);
+    has_problems(&report, &["the group has another interval: both own every task"]);
+    let remedy = report["findings"][0]["remedy"].as_str().unwrap();
+    assert!(remedy.contains("may be left from your own former workers"), "{remedy}");
+}
+
+#[test]
+fn watching_scans_for_counters_once_and_not_for_each_snapshot() {
+    let server = RedisServer::start();
+    server.command::<()>(&["EVAL", "for n = 1, 40000 do redis.call('SET', n, '') end", "0"]);
+    let _worker = worker(&server.url(), None);
+    let watching = Program::start(&["inspect", "--name=x", "--watch", "--redis", &server.url()]);
+    watching.wait_for("settled");
+    let before = server.calls("eval");
+    eventually("further snapshots", || (server.calls("eval") > before + 10).then_some(()));
+    // A call returns 1,000 keys.
+    assert_eq!(server.calls("scan"), 20);
 }

@@ -1,6 +1,7 @@
 //! Databases with groups, and what is wrong with them.
 
 use std::process::Stdio;
+use std::sync::Arc;
 
 use n_and_i::partitions::Says;
 use n_and_i_postgres::PostgresRegistry;
@@ -284,4 +285,30 @@ fn a_row_lock_is_reported_only_for_the_group_that_it_blocks() {
         let (_, text) = inspect("--list");
         text.contains(&format!("3600s: unknown; WRONG: {}", finding(pid))).then_some(())
     });
+}
+
+/// Pgpool-II sends a message to the primary if it starts with `SET`, and a lone read to any server.
+#[test]
+fn every_query_starts_as_a_workers_does_so_that_a_proxy_chooses_the_primary() {
+    let server = Arc::new(PostgresServer::start_with(&["log_line_prefix="]));
+    let database = Database::on(&server);
+    let url = database.url();
+    let connecting = PostgresRegistry::connect_url(&url);
+    let registry = database.runtime.block_on(connecting).unwrap();
+    let store = Store::Postgres(database, registry);
+    Worker::sole_owner(&store, "", "x");
+    let Store::Postgres(database, _) = &store else { unreachable!() };
+    // This applies only to later sessions, and so not to the worker.
+    database.execute("ALTER ROLE postgres SET log_statement = 'all'");
+
+    assert_eq!(report(&url, &[])["state"], "settled");
+    assert_eq!(report(&url, &["--prefix=absent:"])["state"], "absent");
+    assert!(Program::start(&["inspect", "--list", "--postgres", &url]).end().success());
+
+    let log = server.output();
+    let queries: Vec<_> = log.lines().filter_map(|line| line.split_once("statement: ")).collect();
+    assert!(queries.len() > 10, "{log}");
+    for (_, query) in queries {
+        assert!(query.starts_with("SET "), "{query}");
+    }
 }

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use n_and_i::Group;
-use sqlx::{AssertSqlSafe, Error, PgConnection, Row};
+use sqlx::{Error, PgConnection, Row};
 use tokio::time::{Instant, sleep};
 
-use super::literal;
+use super::{fetch_all, literal};
 use crate::inspect::finding::Finding;
 
 /// Twice the time after which a worker gives up waiting for a lock.
@@ -105,7 +105,7 @@ async fn blockers(connection: &mut PgConnection, group: &Group) -> Result<Blocke
 
 /// Returns the locks of all groups, each with the transaction ids of its session.
 async fn current(connection: &mut PgConnection) -> Result<BTreeMap<Lock, Vec<String>>, Error> {
-    let rows = sqlx::raw_sql(include_str!("locks.sql")).fetch_all(connection).await?;
+    let rows = fetch_all(connection, include_str!("locks.sql")).await?;
     let locks = rows.iter().map(|row| {
         let lock = Lock {
             pid: row.try_get(0)?,
@@ -124,7 +124,7 @@ async fn row_lockers(
     group: &Group,
 ) -> Result<Option<Vec<String>>, Error> {
     let sql = include_str!("locked_rows.sql").replace("$name", &literal(group));
-    match sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(connection).await {
+    match fetch_all(connection, &sql).await {
         Err(Error::Database(_)) => Ok(None),
         rows => rows?.iter().map(|row| row.try_get(0).map(Some)).collect(),
     }

@@ -1,0 +1,61 @@
+//! The wait that `inspect` names for a change of parameters, beside the wait of real workers.
+
+use std::time::Duration;
+
+use n_and_i::{Config, Peers, Terms};
+use n_and_i_test_support::paused::{join, pass};
+use n_and_i_test_support::{Link, Server};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use crate::inspect::takeover::longest_wait_seconds;
+
+/// Starts a worker. The task ends when the worker first owns something, and leaves it running.
+fn start(link: Link, terms: Terms) -> JoinHandle<()> {
+    async fn until_owner<S: 'static>(mut peers: Peers<S>) {
+        while peers.next().await.unwrap().lease().is_none() {}
+        tokio::spawn(async move { while peers.next().await.is_some() {} });
+    }
+    link.enable_hand_offs();
+    let config = Config::new("x", Duration::from_millis(terms.interval_millis())).unwrap();
+    match terms.partitions() {
+        Some(count) => {
+            tokio::spawn(until_owner(join(link, config.with_partitions(count).unwrap())))
+        }
+        None => tokio::spawn(until_owner(join(link, config))),
+    }
+}
+
+/// Returns the seconds from a crash of the `old` worker until the `new` one owns something. The
+/// crash comes this fraction of the longer interval later than in other runs.
+async fn measure_wait(old: Terms, new: Terms, phase: f64) -> f64 {
+    let server = Server::new();
+    let old_link = server.link();
+    start(old_link.clone(), old).await.unwrap();
+    let successor = start(server.link(), new);
+    let longer = Duration::from_millis(old.interval_millis().max(new.interval_millis()));
+    pass(longer.as_secs_f64() * (3.0 + phase)).await;
+    old_link.cut();
+    let crashed = Instant::now();
+    successor.await.unwrap();
+    crashed.elapsed().as_secs_f64()
+}
+
+#[test]
+fn the_named_wait_is_never_too_short_and_at_most_twice_the_real_one() {
+    let terms = |seconds, partitions| Terms::new(Duration::from_secs(seconds), partitions);
+    for (old_seconds, new_seconds) in [(300, 5), (6, 5), (5, 60)] {
+        for (old, new) in [(None, None), (None, Some(4)), (Some(4), None), (Some(4), Some(4))] {
+            let (old, new) = (terms(old_seconds, old), terms(new_seconds, new));
+            let waits = [0.0, 0.2, 0.4, 0.6, 0.8].map(|phase| {
+                let mut runtime = tokio::runtime::Builder::new_current_thread();
+                let runtime = runtime.enable_time().start_paused(true).build().unwrap();
+                runtime.block_on(measure_wait(old, new, phase))
+            });
+            let longest = waits.into_iter().fold(0.0, f64::max);
+            let named = Duration::from_secs(longest_wait_seconds(old, new)).as_secs_f64();
+            let is_close = longest <= named && named <= 2.0 * longest;
+            assert!(is_close, "from {old} to {new}: {named} s, {waits:?}");
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! A group whose interval was far too long, and the workers that replace it.
+
+use n_and_i_test_support::{RedisServer, eventually};
+use rustix::process::Signal;
+
+use super::scripted::{Store, Worker};
+use super::{comes_to_find, report};
+use crate::child::Program;
+
+const MANUAL: &str = include_str!("../../../../../docs/operations/upgrading.md");
+
+fn start(url: &str, interval: &str, more: &[&str]) -> Program {
+    let store = if url.starts_with("postgres:") { "--postgres" } else { "--redis" };
+    let group = ["exec", "--name", "x", "--interval", interval, store, url];
+    Program::start(&[&group[..], more, &["--", "sh", "-c", "echo works; exec sleep 600"]].concat())
+}
+
+/// Returns the manual's command in this language, for the group x.
+fn way_out(language: &str) -> String {
+    let (_, section) = MANUAL.split_once("\n### Ending a long wait\n").unwrap();
+    let (_, block) = section.split_once(&format!("```{language}\n")).unwrap();
+    block.split_once("```").unwrap().0.replace("feed-reader", "x")
+}
+
+fn delete_group(store: &Store) {
+    match store {
+        Store::Redis(server) => {
+            let command = way_out("text");
+            let words: Vec<_> = command.split_whitespace().collect();
+            assert_eq!(server.command::<u64>(&words), 1);
+        }
+        Store::Postgres(database, _) => database.execute(&way_out("sql")),
+    }
+}
+
+/// Starts a worker with pairs and an interval of a day, and kills it once it has registered.
+fn leave_pairs_behind(server: &RedisServer) {
+    let _worker = start(&server.url(), "24h", &[]);
+    eventually("it registers", || server.command::<bool>(&["EXISTS", "{x}:guard"]).then_some(()));
+}
+
+/// Lets a new worker be refused, and takes the manual's way out. Returns the remedy of `inspect`.
+fn end_long_wait(store: &Store, options: &[&str]) -> String {
+    let url = store.url();
+    let mut refused = start(&url, "500ms", options);
+    let report = comes_to_find(&url, &["refused: configured for"]);
+    refused.signal(Signal::TERM);
+    refused.end();
+    assert_eq!(refused.stdout(), [""; 0]);
+
+    delete_group(store);
+    start(&url, "500ms", options).wait_for("works");
+    report["findings"][0]["remedy"].as_str().unwrap().to_owned()
+}
+
+#[test]
+fn a_long_wait_for_partitions_is_named_and_ends_when_only_that_group_is_deleted() {
+    for store in Store::both() {
+        Worker::sole_owner(&store, "", "x");
+        Worker::sole_owner(&store, "other:", "x");
+        let remedy = end_long_wait(&store, &["--partitions=4"]);
+        assert!(
+            remedy.contains("within 7314 s") && remedy.contains("Ending a long wait"),
+            "{remedy}"
+        );
+        assert_eq!(report(&store.url(), &["--prefix=other:"])["state"], "settled");
+    }
+}
+
+#[test]
+fn a_long_wait_for_pairs_is_named_and_ends_when_the_group_is_deleted() {
+    let server = RedisServer::start();
+    leave_pairs_behind(&server);
+    let remedy = end_long_wait(&Store::Redis(server), &[]);
+    assert!(remedy.contains("within 529203 s"), "{remedy}");
+}
+
+#[test]
+fn inspect_awaits_the_end_of_a_long_interval_only_on_request() {
+    let server = RedisServer::start();
+    leave_pairs_behind(&server);
+    let report = report(&server.url(), &[]);
+    assert_eq!(report["state"], "starting");
+    assert!(report["unchecked"].to_string().contains("--intervals 1 waits"), "{report}");
+
+    let before = server.calls("eval");
+    let waiting =
+        Program::start(&["inspect", "--name=x", "--intervals=1", "--redis", &server.url()]);
+    eventually("it keeps looking", || (server.calls("eval") > before + 12).then_some(()));
+    assert_eq!(waiting.stdout(), [""; 0]);
+}
