@@ -9,7 +9,7 @@ use crate::inspect::group::History;
 use crate::inspect::moving::{Move, is_guard};
 use crate::inspect::partitions::Symptoms;
 use crate::inspect::report::Report;
-use crate::inspect::takeover::describe_wait;
+use crate::inspect::takeover::{describe_wait, long_interval_note};
 use crate::inspect::work::Work;
 
 /// How long a report may be delayed to confirm a symptom or a state, unless the user asks for more.
@@ -92,6 +92,7 @@ impl Analyzer {
                 );
             }
         }
+        report.notes.extend(long_interval_note(terms));
         report.sharing = Some(sharing(terms.partitions()));
         report.interval_ms = Some(terms.interval_millis());
         report.terms = Some(terms);

@@ -151,6 +151,7 @@ impl RedisSource {
             let group = analyzer.config.group();
             let scan = &mut self.counter_scan;
             let finding = foreign::find(&mut connection, scan, group, terms, now_millis).await?;
+            report.unchecked.extend(scan.note());
             report.findings.extend(finding);
         }
         let protocol = match analyzer.partitions.or(terms.and_then(Terms::partitions)) {
@@ -248,8 +249,14 @@ impl From<ConnectError> for Failure {
 
 /// Returns the group tags that at most `rounds` calls of `SCAN` find.
 async fn scan(connection: &mut MultiplexedConnection, rounds: usize) -> RedisResult<Vec<String>> {
-    let keys = scan_keys(connection, "*}:guard", rounds).await?;
+    let ScannedKeys { keys, .. } = scan_keys(connection, "*}:guard", rounds).await?;
     Ok(keys.iter().filter_map(|key| Some(key.strip_suffix(":guard")?.to_owned())).collect())
+}
+
+struct ScannedKeys {
+    keys: Vec<String>,
+    /// Whether the scan has covered the whole database.
+    is_complete: bool,
 }
 
 /// Returns the matching keys that at most `rounds` calls of `SCAN` find, except those that are not
@@ -258,7 +265,7 @@ async fn scan_keys(
     connection: &mut MultiplexedConnection,
     pattern: &str,
     rounds: usize,
-) -> RedisResult<Vec<String>> {
+) -> RedisResult<ScannedKeys> {
     let mut found = Vec::new();
     let mut cursor = "0".to_owned();
     for _ in 0..rounds {
@@ -271,7 +278,7 @@ async fn scan_keys(
             break;
         }
     }
-    Ok(found)
+    Ok(ScannedKeys { keys: found, is_complete: cursor == "0" })
 }
 
 /// Fills in the report. Returns the group's parameters if the group exists.

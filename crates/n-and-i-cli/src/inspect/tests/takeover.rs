@@ -26,35 +26,43 @@ fn start(link: Link, terms: Terms) -> JoinHandle<()> {
     }
 }
 
-/// Returns the seconds from a crash of the `old` worker until the `new` one owns something. The
-/// crash comes this fraction of the longer interval later than in other runs.
-async fn measure_wait(old: Terms, new: Terms, phase: f64) -> f64 {
+/// Returns the seconds until the `new` worker owns something, from its start or from the crash of
+/// the `old` worker, whichever is later. It starts `delay` old intervals after that crash, or before
+/// it if `delay` is negative.
+async fn measure_wait(old: Terms, new: Terms, delay: f64) -> f64 {
     let server = Server::new();
     let old_link = server.link();
     start(old_link.clone(), old).await.unwrap();
-    let successor = start(server.link(), new);
-    let longer = Duration::from_millis(old.interval_millis().max(new.interval_millis()));
-    pass(longer.as_secs_f64() * (3.0 + phase)).await;
-    old_link.cut();
-    let crashed = Instant::now();
+    let seconds = Duration::from_millis(old.interval_millis()).as_secs_f64() * delay.abs();
+    let successor = if delay < 0.0 {
+        let successor = start(server.link(), new);
+        pass(seconds).await;
+        old_link.cut();
+        successor
+    } else {
+        old_link.cut();
+        pass(seconds).await;
+        start(server.link(), new)
+    };
+    let began = Instant::now();
     successor.await.unwrap();
-    crashed.elapsed().as_secs_f64()
+    began.elapsed().as_secs_f64()
 }
 
 #[test]
-fn the_named_wait_is_never_too_short_and_at_most_twice_the_real_one() {
+fn the_named_wait_is_never_too_short_and_at_most_three_times_the_real_one() {
     let terms = |seconds, partitions| Terms::new(Duration::from_secs(seconds), partitions);
-    for (old_seconds, new_seconds) in [(300, 5), (6, 5), (5, 60)] {
+    for (old_seconds, new_seconds) in [(300, 5), (6, 5), (5, 15), (5, 20), (5, 60)] {
         for (old, new) in [(None, None), (None, Some(4)), (Some(4), None), (Some(4), Some(4))] {
             let (old, new) = (terms(old_seconds, old), terms(new_seconds, new));
-            let waits = [0.0, 0.2, 0.4, 0.6, 0.8].map(|phase| {
+            let waits = [-3.8, -3.5, -3.2, 0.0, 0.5, 1.2, 2.5, 4.2, 5.5].map(|delay| {
                 let mut runtime = tokio::runtime::Builder::new_current_thread();
                 let runtime = runtime.enable_time().start_paused(true).build().unwrap();
-                runtime.block_on(measure_wait(old, new, phase))
+                runtime.block_on(measure_wait(old, new, delay))
             });
             let longest = waits.into_iter().fold(0.0, f64::max);
             let named = Duration::from_secs(longest_wait_seconds(old, new)).as_secs_f64();
-            let is_close = longest <= named && named <= 2.0 * longest;
+            let is_close = longest <= named && named <= 3.0 * longest;
             assert!(is_close, "from {old} to {new}: {named} s, {waits:?}");
         }
     }

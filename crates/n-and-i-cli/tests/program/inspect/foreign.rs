@@ -93,3 +93,33 @@ fn watching_scans_for_counters_once_and_not_for_each_snapshot() {
     // A call returns 1,000 keys.
     assert_eq!(server.calls("scan"), 20);
 }
+
+#[test]
+fn a_finding_ends_with_its_counter_without_another_scan() {
+    beside_a_group(|server| {
+        let intervals_ago = 0;
+        count(server, 2 * HOUR, intervals_ago);
+        let arguments =
+            ["inspect", "--name=x", "--watch", "--prefix", PREFIX, "--redis", &server.url()];
+        let watching = Program::start(&arguments);
+        let line = watching.wait_for("both own every task");
+        let (_, rest) = line.split_once("count in ").unwrap();
+        let (key, _) = rest.split_once(',').unwrap();
+        server.command::<u64>(&["DEL", key]);
+        let has_ended = || !watching.stdout().last().unwrap().contains("both own every task");
+        eventually("the finding ends", || has_ended().then_some(()));
+        assert_eq!(server.calls("scan"), 1);
+    });
+}
+
+#[test]
+fn a_scan_that_is_cut_short_or_denied_is_named_as_unchecked() {
+    beside_a_group(|server| {
+        let unchecked = || report(&server.url(), &["--prefix", PREFIX])["unchecked"].to_string();
+        assert!(!unchecked().contains("another implementation"));
+        server.command::<()>(&["EVAL", "for n = 1, 40000 do redis.call('SET', n, '') end", "0"]);
+        assert!(unchecked().contains("another interval: the search covers only some"));
+        server.command::<()>(&["ACL", "SETUSER", "default", "-scan"]);
+        assert!(unchecked().contains("another interval: SCAN"));
+    });
+}

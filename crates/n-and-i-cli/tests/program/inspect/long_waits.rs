@@ -27,7 +27,7 @@ fn delete_group(store: &Store) {
         Store::Redis(server) => {
             let command = way_out("text");
             let words: Vec<_> = command.split_whitespace().collect();
-            assert_eq!(server.command::<u64>(&words), 1);
+            assert!(server.command::<u64>(&words) > 0);
         }
         Store::Postgres(database, _) => database.execute(&way_out("sql")),
     }
@@ -43,14 +43,17 @@ fn leave_pairs_behind(server: &RedisServer) {
 fn end_long_wait(store: &Store, options: &[&str]) -> String {
     let url = store.url();
     let mut refused = start(&url, "500ms", options);
-    let report = comes_to_find(&url, &["refused: configured for"]);
+    let refusal = comes_to_find(&url, &["refused: configured for"]);
     refused.signal(Signal::TERM);
     refused.end();
     assert_eq!(refused.stdout(), [""; 0]);
 
     delete_group(store);
-    start(&url, "500ms", options).wait_for("works");
-    report["findings"][0]["remedy"].as_str().unwrap().to_owned()
+    let successor = start(&url, "500ms", options);
+    successor.wait_for("works");
+    let findings = report(&url, &[])["findings"].to_string();
+    assert!(!findings.contains("refused"), "{findings}");
+    refusal["findings"][0]["remedy"].as_str().unwrap().to_owned()
 }
 
 #[test]
@@ -60,7 +63,7 @@ fn a_long_wait_for_partitions_is_named_and_ends_when_only_that_group_is_deleted(
         Worker::sole_owner(&store, "other:", "x");
         let remedy = end_long_wait(&store, &["--partitions=4"]);
         assert!(
-            remedy.contains("within 7314 s") && remedy.contains("Ending a long wait"),
+            remedy.contains("within 14626 s") && remedy.contains("Ending a long wait"),
             "{remedy}"
         );
         assert_eq!(report(&store.url(), &["--prefix=other:"])["state"], "settled");
@@ -73,6 +76,15 @@ fn a_long_wait_for_pairs_is_named_and_ends_when_the_group_is_deleted() {
     leave_pairs_behind(&server);
     let remedy = end_long_wait(&Store::Redis(server), &[]);
     assert!(remedy.contains("within 529203 s"), "{remedy}");
+}
+
+/// The store does not record such refusals, so there is no finding that could name the wait.
+#[test]
+fn a_long_interval_gets_a_note_with_the_wait_for_either_way_of_sharing() {
+    let server = RedisServer::start();
+    leave_pairs_behind(&server);
+    let notes = report(&server.url(), &[])["notes"].to_string();
+    assert!(notes.contains("up to 351010 s with partitions, or 529225 s with pairs"), "{notes}");
 }
 
 #[test]

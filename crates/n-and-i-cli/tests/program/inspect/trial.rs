@@ -32,8 +32,9 @@ fn a_worker_needs_these_permissions_and_no_others() {
         has_problems(&seen, &[]);
         let notes = seen["unchecked"].as_array().unwrap();
         // Without HGETALL it is not seen which workers of other kinds are refused.
-        let expected = if partitions.is_some() { 2 } else { 1 };
+        let expected = if partitions.is_some() { 3 } else { 2 };
         assert_eq!(notes.len(), expected, "{seen}");
+        assert!(notes[expected - 1].as_str().unwrap().contains("another interval: SCAN"), "{seen}");
         assert!(notes[0].as_str().unwrap().starts_with("times to live: "), "{seen}");
         drop(alone);
         server.command::<String>(&["FLUSHALL"]);

@@ -3,6 +3,7 @@
 //! They use only the counters of the pairs protocol. So they ignore a lease table, and the counters
 //! of pairs at another interval. Either way, both sides own every task.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use n_and_i::{Group, Terms, scripts};
@@ -10,7 +11,7 @@ use redis::RedisResult;
 use redis::aio::MultiplexedConnection;
 use tokio::time::Instant;
 
-use super::{BOUNDED_SCAN, optional, scan_keys};
+use super::{BOUNDED_SCAN, ScannedKeys, is_server_error, optional, scan_keys};
 use crate::inspect::finding::Finding;
 
 /// How many intervals Redis keeps a counter of ours.
@@ -27,16 +28,17 @@ pub(super) async fn find(
     terms: Terms,
     now_millis: u64,
 ) -> RedisResult<Option<Finding>> {
-    let mut key = None;
-    if terms.partitions().is_some() {
-        // Counters at the group's own interval need no scan. With pairs, they are the group's own.
-        let open = open_interval(terms, now_millis);
-        key = first_counter(connection, group, [open, open.saturating_sub(1)]).await?;
+    let own = terms.interval_millis().max(1);
+    scan.update(connection, group, own, now_millis).await?;
+    // Counters at the group's own interval need no scan. With pairs, they are the group's own.
+    let beside_partitions = terms.partitions().map(|_| own);
+    let scanned = scan.found_length().filter(|&length| length != own);
+    for length in beside_partitions.into_iter().chain(scanned) {
+        if let Some(key) = recent_counter(connection, group, length, now_millis).await? {
+            return Ok(Some(finding(&key, terms)));
+        }
     }
-    if key.is_none() {
-        key = scan.find(connection, group, terms, now_millis).await?;
-    }
-    Ok(key.map(|key| finding(&key, terms)))
+    Ok(None)
 }
 
 fn finding(key: &str, terms: Terms) -> Finding {
@@ -56,17 +58,15 @@ fn finding(key: &str, terms: Terms) -> Finding {
     )
 }
 
-fn open_interval(terms: Terms, now_millis: u64) -> u64 {
-    now_millis / terms.interval_millis().max(1)
-}
-
-/// Returns the key of the first of these intervals that has a counter.
-async fn first_counter(
+/// Returns the key of the open interval or the one before, at this length, if it has a counter.
+async fn recent_counter(
     connection: &mut MultiplexedConnection,
     group: &Group,
-    intervals: impl IntoIterator<Item = u64>,
+    length: u64,
+    now_millis: u64,
 ) -> RedisResult<Option<String>> {
-    for interval in intervals {
+    let open = now_millis / length;
+    for interval in [open, open.saturating_sub(1)] {
         let key = scripts::counter_key(group, interval);
         // Discard the note about a refused `GET`. Either the key has another type and is no
         // counter, or the ACL denies `GET`, which the snapshot has already noted.
@@ -99,9 +99,11 @@ pub(super) enum Frequency {
 #[derive(Debug)]
 struct Scanned {
     at: Instant,
-    /// The group's parameters at that time. If they change, the result no longer applies.
-    terms: Terms,
-    key: Option<String>,
+    /// The interval length, in milliseconds, of a counter that was found. Later snapshots look for
+    /// counters of that length without a scan, so that the finding ends when its workers stop.
+    length: Option<u64>,
+    /// Why the scan may have missed counters.
+    limit: Option<String>,
 }
 
 impl CounterScan {
@@ -109,54 +111,75 @@ impl CounterScan {
         Self { frequency, latest: None }
     }
 
-    fn is_due(&self, terms: Terms) -> bool {
-        let latest = self.latest.as_ref().filter(|latest| latest.terms == terms);
-        match (self.frequency, latest) {
+    /// Returns the line for the skipped checks, if the latest scan has not seen all keys.
+    pub(super) fn note(&self) -> Option<String> {
+        let limit = self.latest.as_ref()?.limit.as_ref()?;
+        Some(format!("workers of another implementation at another interval: {limit}"))
+    }
+
+    fn found_length(&self) -> Option<u64> {
+        self.latest.as_ref()?.length
+    }
+
+    fn is_due(&self) -> bool {
+        match (self.frequency, &self.latest) {
             (Frequency::Never, _) | (Frequency::Once, Some(_)) => false,
             (_, None) => true,
             (Frequency::EachMinute, Some(latest)) => latest.at.elapsed() >= Duration::from_mins(1),
         }
     }
 
-    /// Returns the key of a counter that was recent at the latest scan. Finds none if the ACL denies
-    /// `SCAN`.
-    async fn find(
+    /// Scans if that is due. `own` is the length of the group's interval in milliseconds.
+    async fn update(
         &mut self,
         connection: &mut MultiplexedConnection,
         group: &Group,
-        terms: Terms,
+        own: u64,
         now_millis: u64,
-    ) -> RedisResult<Option<String>> {
-        if self.is_due(terms) {
-            let pattern = format!("{}[0-9]*", escape_glob(group.tag()));
-            let keys = scan_keys(connection, &pattern, BOUNDED_SCAN).await.unwrap_or_default();
-            let open = open_interval(terms, now_millis);
-            let mut intervals: Vec<u64> =
-                keys.iter().filter_map(|key| key.strip_prefix(group.tag())?.parse().ok()).collect();
-            intervals.retain(|&interval| {
-                let has_own_length = interval.abs_diff(open) <= KEPT_INTERVALS;
-                !has_own_length && is_recent(interval, now_millis)
-            });
-            intervals.sort_unstable();
-            let key = first_counter(connection, group, intervals.into_iter().rev()).await?;
-            self.latest = Some(Scanned { at: Instant::now(), terms, key });
+    ) -> RedisResult<()> {
+        if !self.is_due() {
+            return Ok(());
         }
-        Ok(self.latest.as_ref().and_then(|latest| latest.key.clone()))
+        let pattern = format!("{}[0-9]*", escape_glob(group.tag()));
+        let (keys, limit) = match scan_keys(connection, &pattern, BOUNDED_SCAN).await {
+            Ok(ScannedKeys { keys, is_complete: true }) => (keys, None),
+            Ok(ScannedKeys { keys, .. }) => {
+                (keys, Some("the search covers only some of the keys".to_owned()))
+            }
+            Err(error) if is_server_error(&error) => (Vec::new(), Some(format!("SCAN: {error}"))),
+            Err(error) => return Err(error),
+        };
+        let intervals =
+            keys.iter().filter_map(|key| key.strip_prefix(group.tag())?.parse::<u64>().ok());
+        let lengths: BTreeSet<u64> = intervals
+            .filter(|interval| interval.abs_diff(now_millis / own) > KEPT_INTERVALS)
+            .filter_map(|interval| length_if_recent(interval, now_millis))
+            .collect();
+        let mut scanned = Scanned { at: Instant::now(), length: None, limit };
+        for length in lengths {
+            if recent_counter(connection, group, length, now_millis).await?.is_some() {
+                scanned.length = Some(length);
+                break;
+            }
+        }
+        self.latest = Some(scanned);
+        Ok(())
     }
 }
 
-/// Returns whether `interval` is the open interval or the one before.
+/// Returns the length of `interval` in milliseconds, if it is the open interval or the one before.
 ///
 /// The other workers' interval length is unknown. But an interval's number is the time divided by
 /// the length, so the length is estimated as the time divided by the number.
-fn is_recent(interval: u64, now_millis: u64) -> bool {
-    let Some(mut length) = now_millis.checked_div(interval) else { return false };
+fn length_if_recent(interval: u64, now_millis: u64) -> Option<u64> {
+    let mut length = now_millis.checked_div(interval)?;
     // For intervals of several minutes and more, the estimate is too coarse: even an old counter
     // fits some length in milliseconds. So assume that the length is a whole number of seconds.
     if length > interval / 4 {
         length -= length % 1_000;
     }
-    now_millis.checked_div(length).is_some_and(|open| open - interval <= 1)
+    let open = now_millis.checked_div(length)?;
+    if open - interval <= 1 { Some(length) } else { None }
 }
 
 fn is_count(value: &[u8]) -> bool {
@@ -174,26 +197,24 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_watching_repeats_the_scan_and_only_after_a_minute() {
-        let terms = Terms::new(Duration::from_secs(5), None);
         let scans = [Frequency::Once, Frequency::EachMinute].map(|frequency| {
-            let latest = Some(Scanned { at: Instant::now(), terms, key: None });
+            let latest = Some(Scanned { at: Instant::now(), length: None, limit: None });
             CounterScan { frequency, latest }
         });
-        let are_due = |terms| scans.each_ref().map(|scan| scan.is_due(terms));
-        assert_eq!(are_due(Terms::new(Duration::from_secs(6), None)), [true, true]);
+        let are_due = || scans.each_ref().map(CounterScan::is_due);
         tokio::time::advance(Duration::from_secs(59)).await;
-        assert_eq!(are_due(terms), [false, false]);
+        assert_eq!(are_due(), [false, false]);
         tokio::time::advance(Duration::from_secs(1)).await;
-        assert_eq!(are_due(terms), [false, true]);
+        assert_eq!(are_due(), [false, true]);
     }
 
     #[test]
     fn only_the_last_two_intervals_are_recent() {
         let now = 1_800_000_012_345;
         for length in [100, 5_000, 60_000, 3_600_000] {
-            let recent = [0, 1, 2, 3].map(|age| is_recent(now / length - age, now));
-            assert_eq!(recent, [true, true, false, false], "{length} ms");
+            let recent = [0, 1, 2, 3].map(|age| length_if_recent(now / length - age, now));
+            assert_eq!(recent, [Some(length), Some(length), None, None], "{length} ms");
         }
-        assert!(!is_recent(0, now) && !is_recent(u64::MAX, now));
+        assert_eq!([0, u64::MAX].map(|interval| length_if_recent(interval, now)), [None, None]);
     }
 }
