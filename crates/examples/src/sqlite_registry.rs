@@ -14,7 +14,8 @@ use rusqlite::{Connection, ErrorCode, OptionalExtension, TransactionBehavior};
 /// How long a request waits for the file's lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Constant, because only a power failure loses commits, and that stops all workers too.
+/// Constant, because only a power failure loses commits, and that stops all workers too. A
+/// store with replicas needs an id that changes in each failover.
 const SERVER_ID: Option<u128> = Some(0);
 
 /// Stores lease tables in a file, and uses the system clock. Clones share a connection.

@@ -35,8 +35,11 @@
 //! - The registry must recover from a dead connection, a failover and, on Redis, `SCRIPT FLUSH`.
 //!   [`scripts::Client`](n_and_i::scripts::Client) shows how.
 //! - After data loss, such as a failover or a restart without persistence, pass a new server ID to
-//!   the [`Table`](n_and_i::partitions::Table). With pairs, stamps must be lost together with their
-//!   counts.
+//!   the [`Table`](n_and_i::partitions::Table), the same for all workers. A store with replicas
+//!   passes this suite with a constant ID or with `None`, but can then give a task two owners. With
+//!   pairs, stamps must be lost together with their counts.
+//! - If a save fails, as after a connection reset, return the error, or repeat the load and the
+//!   answer too. Never repeat only the save, and never ignore its error.
 //! - No client or proxy may retry a registration.
 //! - Requests must be serialized or transactional. A registry that blocks its thread runs
 //!   sequentially in this suite, which hides a missing lock. Move blocking calls to

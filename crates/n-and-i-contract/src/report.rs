@@ -15,7 +15,7 @@ pub enum Check {
     Indices,
     /// Concurrent registrations get consecutive indices in timestamp order, because clock and
     /// counter are read atomically. Leases: each reply has a unique number, and each partition has
-    /// one owner.
+    /// one owner, even while a note is written.
     Concurrent,
     /// `replicas` is the previous interval's final count, or `None` if unknown. Zero is treated as
     /// `None`.

@@ -32,12 +32,16 @@ use n_and_i_core::{Instant, WorkerId};
 /// }
 /// ```
 ///
-/// # Timers that are not `Send`
+/// # Runtimes without `Send`
 ///
 /// On a thread-per-core runtime such as monoio, return `SendWrapper::new(sleep(duration))`, from
 /// the crate `send_wrapper` with its feature `futures`. The wrapper panics if another thread polls
 /// or drops it, and the timer needs its runtime. So run the driver on one thread of that runtime,
 /// and await the worker's stream, leases and handles only there.
+///
+/// The same wrapper works for a registry's socket and its futures, for the loader of a
+/// [`TaskSource`](crate::TaskSource), and for the signal of
+/// [`with_graceful_shutdown`](crate::Peers::with_graceful_shutdown).
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a `Runtime` of n-and-i",
     label = "expected an adapter's runtime, such as `n_and_i_tokio::Tokio::new()`",

@@ -6,6 +6,7 @@ mod leases;
 mod once;
 mod registry;
 mod view;
+mod whole_row;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

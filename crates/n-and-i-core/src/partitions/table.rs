@@ -43,10 +43,12 @@ impl Table {
     ///   a [`Machine`](super::Machine) always has them.
     /// - `at` is the store's clock, or the worker's wall clock if the store has none. The workers'
     ///   clocks need not agree: the table's time does not go back for a machine's request.
-    /// - `server` identifies the running server, and must change whenever the registry may have
-    ///   lost writes, as in a restart or a failover. Pass `None` if the registry cannot detect
-    ///   that. The answers are then numbered by `at`, so a failover must take longer than the clock
-    ///   skew between the servers, or numbers could repeat.
+    /// - `server` identifies the running server. It must be the same for all workers, and must
+    ///   change whenever the registry may have lost writes, as in a restart or a failover.
+    ///
+    ///   Pass `None` only if the registry cannot detect that. The answers are then numbered by `at`,
+    ///   and **a task can have two owners** unless a failover loses at most the writes of the last
+    ///   tenth of an interval, and takes longer than the clock skew between the servers.
     pub fn answer(
         kept: &mut Option<Self>,
         terms: Terms,

@@ -1,7 +1,8 @@
 //! Checks of partition ownership without data loss.
 
-use n_and_i::partitions::{Answer, PartitionSet, Says};
-use n_and_i::{Registry, Runtime};
+use futures_lite::future::zip;
+use n_and_i::partitions::{Answer, Note, PartitionSet, Says, ViewRequest};
+use n_and_i::{Registry, Runtime, WorkerId};
 
 use crate::checks::clock::{READINGS, Readings};
 use crate::checks::names::similar;
@@ -186,6 +187,19 @@ pub(crate) async fn tokens<R: Registry, T: Runtime>(group: &mut Group<'_, R, T>)
     Ok(None)
 }
 
+/// Writes a note, beside concurrent requests. A store that saves the table along with the notes,
+/// without the requests' lock, then undoes some of them, and repeats their numbers.
+async fn write_note<R: Registry, T: Runtime>(
+    group: &Group<'_, R, T>,
+    worker: WorkerId,
+    number: u64,
+) {
+    let note = Note::new(number, "").expect("an empty note is valid");
+    let reply = group.subject.handle(0).view(&group.config, ViewRequest::Publish { worker, note });
+    // A store need not offer the view, and other checks judge its replies.
+    let _ = group.subject.answer(&group.config, reply).await;
+}
+
 /// Checks concurrent requests through different handles.
 pub(crate) async fn concurrent<R: Registry, T: Runtime>(group: &mut Group<'_, R, T>) -> Checked {
     let mut all = ScriptedGroup::of(group);
@@ -193,10 +207,11 @@ pub(crate) async fn concurrent<R: Registry, T: Runtime>(group: &mut Group<'_, R,
     scripted_workers
         .extend((1..CONCURRENCY).map(|number| ScriptedWorker::through(number, Says::Stays)));
     let mut numbers = vec![(scripted_workers[0].request.era, scripted_workers[0].answer)];
-    for _ in 0..ROUNDS {
-        let answers = all.ask_all(&mut scripted_workers).await?;
+    for round in (1..).take(ROUNDS) {
+        let write = write_note(group, scripted_workers[0].request.worker, round);
+        let (answers, ()) = zip(all.ask_all(&mut scripted_workers), write).await;
         let mut inconclusive = None;
-        for (scripted, answer) in scripted_workers.iter_mut().zip(answers) {
+        for (scripted, answer) in scripted_workers.iter_mut().zip(answers?) {
             let number = match answer {
                 Ok(Answer::Renewed(renewed)) => {
                     scripted.apply(&renewed);
@@ -224,7 +239,8 @@ pub(crate) async fn concurrent<R: Registry, T: Runtime>(group: &mut Group<'_, R,
                 return Err(group.breach_of(
                     format!("for leases in {}, {CONCURRENCY} workers at once", group.config.tag()),
                     format!("two of them by answer {number}"),
-                    "each answer has a number of its own, since each request is one atomic step",
+                    "each answer has a number of its own, since each request is one atomic step, and no \
+                     write of a note undoes it",
                 ));
             }
             numbers.push((scripted.request.era, number));

@@ -1,0 +1,71 @@
+//! A store that keeps a group's table and notes in one row, and always saves the whole row.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use n_and_i::partitions::{Answer, Notes, Request, Table, ViewReply, ViewRequest};
+use n_and_i::{Group, LeaseStore, RegistrationError, Runtime, ServerTime};
+use n_and_i_contract::{Breaches, Check, Contract, Report};
+use n_and_i_tokio::Tokio;
+
+type Row = (Option<Table>, Notes);
+
+#[derive(Clone)]
+struct WholeRow {
+    rows: Arc<Mutex<HashMap<String, Row>>>,
+    /// Stands for the database's lock on the row.
+    lock: Arc<tokio::sync::Mutex<()>>,
+    view_takes_lock: bool,
+    clock: Tokio,
+}
+
+impl WholeRow {
+    /// Loads the row, changes it and saves it. Other requests can run between the load and the save.
+    async fn update<A>(&self, group: &Group, change: impl FnOnce(&mut Row, ServerTime) -> A) -> A {
+        const EPOCH_MICROS: u64 = 1_800_000_000_000_000;
+        let mut row = self.rows.lock().unwrap().get(group.tag()).cloned().unwrap_or_default();
+        let now = ServerTime::from_micros(EPOCH_MICROS + self.clock.now().as_nanos() / 1_000);
+        let answer = change(&mut row, now);
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        self.rows.lock().unwrap().insert(group.tag().to_owned(), row);
+        answer
+    }
+}
+
+impl LeaseStore for WholeRow {
+    const KIND: &'static str = "whole-row";
+
+    async fn execute(&self, group: &Group, request: Request) -> Result<Answer, RegistrationError> {
+        let _locked = self.lock.lock().await;
+        let answer = self.update(group, |(table, notes), now| {
+            let mut answer = Table::answer(table, group.terms().into(), &request, now, Some(0));
+            notes.annotate(table.as_ref(), request.worker, &mut answer);
+            answer
+        });
+        Ok(answer.await)
+    }
+
+    async fn execute_view(
+        &self,
+        group: &Group,
+        request: ViewRequest,
+    ) -> Result<ViewReply, RegistrationError> {
+        let _locked = if self.view_takes_lock { Some(self.lock.lock().await) } else { None };
+        let answer = |(table, notes): &mut Row, now| notes.answer(table.as_ref(), &request, now);
+        Ok(self.update(group, answer).await)
+    }
+}
+
+async fn check(view_takes_lock: bool) -> Result<Report, Breaches> {
+    let clock = Tokio::with_tokio_clock();
+    let store = WholeRow { rows: Arc::default(), lock: Arc::default(), view_takes_lock, clock };
+    Contract::new().check(Tokio::with_tokio_clock(), async || store.clone()).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_view_that_saves_the_table_passes_only_under_the_lock_of_requests() {
+    check(true).await.unwrap();
+    let breaches = check(false).await.expect_err("it undoes requests");
+    assert!(super::found_by_partitions(&breaches).contains(&Check::Concurrent), "{breaches}");
+}
