@@ -8,7 +8,7 @@ use redis::{ConnectionAddr, ConnectionInfo};
 
 use super::escaping::Cut;
 
-/// The values of `ssl` or `tls` that ask for no encryption, in lower case.
+/// The values of a parameter such as `ssl` that ask for no encryption, in lower case.
 const OFF: &[&str] = &["false", "f", "0", "no", "n", "off", "none", "disable", "disabled"];
 
 /// A parameter that asks for something else than what is in effect. No field shows a credential.
@@ -38,11 +38,14 @@ fn check(name: &str, value: &str, server: &ConnectionInfo, cut: Cut) -> Option<I
         _ => (None, false),
     };
     let is_socket = port.is_none();
-    let asks_for_tls = !OFF.contains(&&*value.to_ascii_lowercase());
+    let key = name.to_ascii_lowercase();
+    // These two configure TLS whatever their value: `ssl_cert_reqs=none` only skips verification.
+    let configures_tls = matches!(&*key, "ssl_cert_reqs" | "ssl_ca_certs");
+    let asks_for_tls = configures_tls || !OFF.contains(&&*value.to_ascii_lowercase());
     let credentials =
         if is_socket { "?user=name&pass=password" } else { "user:password@ before the host" };
 
-    let (effect, remedy) = match &*name.to_ascii_lowercase() {
+    let (effect, remedy) = match &*key {
         "db" | "database" if value.parse() != Ok(settings.db()) => {
             let form = if is_socket { "?db=NUMBER" } else { "/NUMBER after the host and port" };
             let effect = if cut == Cut::No {
@@ -58,10 +61,14 @@ fn check(name: &str, value: &str, server: &ConnectionInfo, cut: Cut) -> Option<I
             "workers use the port after the host, or 6379 if there is none".to_owned(),
             to_move("port", ":PORT after the host"),
         ),
-        "ssl" | "tls" if asks_for_tls && !has_tls => (
-            "the connection is not encrypted".to_owned(),
-            "for TLS, start the URL with rediss://. Otherwise remove the parameter".to_owned(),
-        ),
+        "ssl" | "tls" | "sslmode" | "usessl" | "ssl_cert_reqs" | "ssl_ca_certs"
+            if asks_for_tls && !has_tls =>
+        {
+            (
+                "the connection is not encrypted".to_owned(),
+                "for TLS, start the URL with rediss://. Otherwise remove the parameter".to_owned(),
+            )
+        }
         "ssl" | "tls" if !asks_for_tls && has_tls => (
             "the connection uses TLS".to_owned(),
             "remove the parameter. For no TLS, start the URL with redis://".to_owned(),
@@ -106,6 +113,10 @@ mod tests {
             ("redis://host?port=6380", "or 6379"),
             ("redis://host?ssl=True", "not encrypted"),
             ("redis://host?tls=1", "not encrypted"),
+            ("redis://host?sslmode=require", "not encrypted"),
+            ("redis://host?useSsl=true", "not encrypted"),
+            ("redis://host?ssl_cert_reqs=none", "not encrypted"),
+            ("redis://host?ssl_ca_certs=/sesame.pem", "not encrypted"),
             ("redis://host?username=sesame", "that user"),
             ("redis://:other@host?password=sesame", "that password"),
             #[cfg(unix)]
@@ -131,6 +142,9 @@ mod tests {
         for url in [
             "redis://host?db=0&ssl=False&username=default&port=6379&password=",
             "redis://host?ssl=F&ssl=n&ssl=None&tls=disable&tls=disabled",
+            "redis://host?sslmode=disable&useSsl=false",
+            #[cfg(any(feature = "tokio-rustls", feature = "smol-rustls"))]
+            "rediss://host?sslmode=require&useSsl=true&ssl_cert_reqs=none&ssl_ca_certs=/ca.pem",
             "redis://me:a%2Fb@host/3?db=3&user=me&password=a%2Fb",
             "redis://host?protocol=resp3&socket_timeout=5&client_name=a",
             #[cfg(unix)]
