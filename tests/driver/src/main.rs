@@ -17,6 +17,7 @@ mod limits;
 mod loads;
 mod moved;
 mod outages;
+mod parameters;
 mod pausing;
 mod placement;
 mod rollback;

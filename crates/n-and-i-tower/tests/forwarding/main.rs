@@ -1,6 +1,9 @@
 //! The layer between workers of one process. All tests run in virtual time. Those on real
 //! connections need a [`clock::PacedClock`].
 
+// Only Linux has more than one loopback address by default.
+#[cfg(target_os = "linux")]
+mod access;
 mod clock;
 mod decisions;
 mod downloads;

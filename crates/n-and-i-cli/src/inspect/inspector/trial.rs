@@ -198,8 +198,9 @@ fn command_in(line: &str) -> Option<&str> {
 pub(super) fn permissions(group: &Group, has_partitions: bool) -> String {
     let more = if has_partitions { "+hmget" } else { "+hgetall +set +setrange +incr" };
     format!(
-        "let this user do what a worker needs, on the primary and each replica: ACL SETUSER with ~{}* +eval +evalsha +time +info +get +hget +hset +hdel \
-         +pexpire {more}",
+        "let this user do what a worker needs, and then save that with CONFIG REWRITE or ACL SAVE, or a restart undoes \
+         it. Run on the primary and each replica: ACL SETUSER with ~{}* +eval +evalsha +time +info +get +hget +hset \
+         +hdel +pexpire {more}",
         group.tag()
     )
 }

@@ -149,6 +149,7 @@ fn a_group_survives_a_failover_after_following_the_advice() {
     primary.command::<String>(&create_user);
     let seen = report(&as_worker(&primary), &["--partitions=4"]);
     let remedy = seen["findings"][0]["remedy"].as_str().unwrap();
+    assert!(remedy.contains("CONFIG REWRITE or ACL SAVE"), "{remedy}");
     let (_, rules) =
         remedy.split_once("on the primary and each replica: ACL SETUSER with ").unwrap();
     let command: Vec<_> = create_user.into_iter().chain(rules.split(' ')).collect();
