@@ -1,5 +1,7 @@
 //! Checks of partition ownership without data loss.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use futures_lite::future::zip;
 use n_and_i::partitions::{Answer, Note, PartitionSet, Says, ViewRequest};
 use n_and_i::{Registry, Runtime, WorkerId};
@@ -187,17 +189,39 @@ pub(crate) async fn tokens<R: Registry, T: Runtime>(group: &mut Group<'_, R, T>)
     Ok(None)
 }
 
-/// Writes a note, beside concurrent requests. A store that saves the table along with the notes,
-/// without the requests' lock, then undoes some of them, and repeats their numbers.
-async fn write_note<R: Registry, T: Runtime>(
+/// Runs `requests`, and meanwhile writes one note after another for this worker. `number` is that of
+/// its latest note.
+///
+/// A store that saves the table along with the notes, without the requests' lock, then undoes some
+/// requests, and repeats their numbers. One write would not show that reliably: the next request may
+/// have loaded the table already, and then overwrites the stale one.
+async fn beside_notes<R: Registry, T: Runtime, A>(
     group: &Group<'_, R, T>,
     worker: WorkerId,
-    number: u64,
-) {
-    let note = Note::new(number, "").expect("an empty note is valid");
-    let reply = group.subject.handle(0).view(&group.config, ViewRequest::Publish { worker, note });
-    // A store need not offer the view, and other checks judge its replies.
-    let _ = group.subject.answer(&group.config, reply).await;
+    number: &mut u64,
+    requests: impl Future<Output = A>,
+) -> A {
+    let are_answered = AtomicBool::new(false);
+    let asking = async {
+        let answers = requests.await;
+        are_answered.store(true, Ordering::Relaxed);
+        answers
+    };
+    let writing = async {
+        // The limit ends the loop if the store answers without ever yielding.
+        for _ in 0..4 * CONCURRENCY {
+            *number += 1;
+            let note = Note::new(*number, "").expect("an empty note is valid");
+            let request = ViewRequest::Publish { worker, note };
+            let reply = group.subject.handle(0).view(&group.config, request);
+            // A store need not offer the view, and other checks judge its replies.
+            let is_written = matches!(group.subject.answer(&group.config, reply).await, Ok(Ok(_)));
+            if !is_written || are_answered.load(Ordering::Relaxed) {
+                break;
+            }
+        }
+    };
+    zip(asking, writing).await.0
 }
 
 /// Checks concurrent requests through different handles.
@@ -207,11 +231,13 @@ pub(crate) async fn concurrent<R: Registry, T: Runtime>(group: &mut Group<'_, R,
     scripted_workers
         .extend((1..CONCURRENCY).map(|number| ScriptedWorker::through(number, Says::Stays)));
     let mut numbers = vec![(scripted_workers[0].request.era, scripted_workers[0].answer)];
-    for round in (1..).take(ROUNDS) {
-        let write = write_note(group, scripted_workers[0].request.worker, round);
-        let (answers, ()) = zip(all.ask_all(&mut scripted_workers), write).await;
+    let author = scripted_workers[0].request.worker;
+    let mut note = 0;
+    for _ in 0..ROUNDS {
+        let requests = all.ask_all(&mut scripted_workers);
+        let answers = beside_notes(group, author, &mut note, requests).await?;
         let mut inconclusive = None;
-        for (scripted, answer) in scripted_workers.iter_mut().zip(answers?) {
+        for (scripted, answer) in scripted_workers.iter_mut().zip(answers) {
             let number = match answer {
                 Ok(Answer::Renewed(renewed)) => {
                     scripted.apply(&renewed);
