@@ -20,6 +20,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
             lease.pause(Duration::from_secs(1)).await;
         }
     }
-    assert!(!peers.has_panicked());
+    assert!(!peers.has_panicked()); // a panic in the background also ends the loop
     Ok(())
 }
