@@ -1,7 +1,5 @@
 //! Clients, and registrations made by hand.
 
-#![allow(dead_code, reason = "each test program uses its own part")]
-
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,8 +1,12 @@
 //! `RedisRegistry::connect` finds a group through any node of a cluster or through sentinels, and
 //! follows it.
+//!
+//! Other failovers are tested in `cluster.rs` (`from_cluster`), `sentinel_votes.rs` (sentinels that
+//! disagree), `split_brain.rs` (network splits) and `lost_data.rs` (lost writes). `tests/redis-clients`
+//! runs every client through a failover.
 
 use n_and_i::{RegistrationError, Registry, Request, Stamp, Timing, scripts};
-use n_and_i_redis::{ConnectError, RedisRegistry};
+use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{RedisCluster, RedisServer, Scene, Sentinel, SentinelSetup};
 use n_and_i_test_support::{eventually, unique_name};
 
@@ -21,13 +25,6 @@ async fn register_in(registry: &RedisRegistry, name: &str) -> Result<u32, Regist
     let group = group(name, Timing::MAX_INTERVAL, None);
     let request = Request::new(&group, Stamp::from_u128(1), None);
     registry.register(request).await.map(|registered| registered.reply.index)
-}
-
-/// Returns the error of `connect`, which must not show a password.
-async fn refused(url: &str) -> ConnectError {
-    let error = RedisRegistry::connect(url).await.expect_err(url);
-    assert!(!error.to_string().contains("sesame"), "{error}");
-    error
 }
 
 /// Closes the clients' connections, so that a registry looks for its server again.
@@ -173,69 +170,4 @@ async fn a_sentinel_that_missed_a_failover_is_not_believed() {
     disconnect(&registry, &new).await;
     register(&registry).await.unwrap();
     assert!(has_group(&old));
-}
-
-#[tokio::test]
-async fn sentinels_and_servers_have_their_own_credentials() {
-    let server = RedisServer::start();
-    server.command::<()>(&["ACL", "SETUSER", "worker", "on", ">sesame-1", "~*", "+@all"]);
-    let sentinel = Sentinel::watching(server.port(), "");
-    let address = sentinel.address();
-    let commands = ["+sentinel|master", "+sentinel|get-master-addr-by-name"];
-    sentinel.command(&[&["ACL", "SETUSER", "watcher", "on", ">sesame&2"], &commands[..]].concat());
-    sentinel.command(&["ACL", "SETUSER", "default", "off"]);
-    let url = format!(
-        "redis+sentinel://worker:sesame-1@{address}/primary/5\
-         ?sentinel_username=watcher&sentinel_password=sesame%262"
-    );
-    register(&RedisRegistry::connect(&url).await.unwrap()).await.unwrap();
-    let keyspace: String = server.command(&["INFO", "keyspace"]);
-    assert!(keyspace.contains("db5:") && !keyspace.contains("db0:"), "{keyspace}");
-
-    for (wrong, answer) in [
-        (url.replace("%262", "-3"), "WRONGPASS"),
-        (url.split_once('?').unwrap().0.to_owned(), "NOAUTH"),
-        (url.replace("primary", "other"), "No such master"),
-    ] {
-        let error = refused(&wrong).await;
-        assert!(matches!(error, ConnectError::SentinelRefused { .. }), "{error}");
-        assert!(error.to_string().contains(answer), "{error}");
-    }
-    let error = refused(&url.replace("sesame-1", "sesame-3")).await;
-    assert!(matches!(error, ConnectError::Refused { .. }), "{error}");
-}
-
-#[tokio::test]
-async fn a_plain_url_of_a_sentinel_says_what_to_write() {
-    let server = RedisServer::start();
-    let sentinel = Sentinel::watching(server.port(), "");
-    let address = sentinel.address();
-    for plain in [address.clone(), format!("{address}/1"), format!(":sesame@{address}")] {
-        let error = refused(&format!("redis://{plain}")).await;
-        let ConnectError::IsSentinel { url, .. } = error else { panic!("{plain}: {error}") };
-        RedisRegistry::connect(url).await.unwrap();
-    }
-}
-
-#[tokio::test]
-async fn a_malformed_url_of_sentinels_names_the_mistake() {
-    for (url, mistake) in [
-        ("redis+sentinel://:sesame@localhost", "service name is missing"),
-        ("redis+sentinel://:sesame@/primary", "host or host:port"),
-        ("redis+sentinel://localhost,/primary", "host or host:port"),
-        ("redis+sentinel://worker:sesame/primary", "host or host:port"),
-        ("redis+sentinel://worker:1/sesame@localhost", "%2F"),
-        ("redis+sentinel://:open#sesame@localhost/primary", "%23"),
-        ("redis+sentinel://localhost/primary?sentinel_password=open#sesame", "%23"),
-        ("redis+sentinel://localhost/primary/sesame", "database"),
-        ("redis+sentinel://localhost/primary?password=sesame", "sentinel_password"),
-        ("redis+sentinel://localhost/primary?sentinel_password=sesame%ff", "UTF-8"),
-        ("redis+sentinel://localhost/primary?sentinel_username=a", "needs sentinel_password"),
-        ("redis+sentinel://localhost/primary?protocol=sesame", "protocol"),
-        ("redis-sentinel://:sesame@localhost?sentinelServiceName=primary", "the scheme"),
-    ] {
-        let error = refused(url).await;
-        let ConnectError::Url { reason } = &error else { panic!("{url}: {error}") };
-        assert!(reason.contains(mistake), "{url}: {error}");
-    }
 }

@@ -24,6 +24,7 @@ mod repeats;
 mod routing;
 mod run_loop;
 mod scripts;
+mod sentinel_urls;
 mod sentinel_votes;
 mod slow_connections;
 mod slow_links;
