@@ -283,7 +283,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_definition_is_sound() {
+    fn the_command_line_definition_passes_claps_assertions() {
         CommandLine::command().debug_assert();
     }
 

@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_kinds_of_address_are_taken() {
+    fn every_form_of_redis_url_is_accepted() {
         for url in [
             "redis://127.0.0.1:6379",
             "redis://user:password@localhost:6379/1?protocol=resp3",
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_shows_the_forms_and_no_password() {
+    fn an_invalid_url_error_shows_an_example_and_no_password() {
         for url in [
             "",
             "localhost:6379",
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn no_damage_makes_a_message_show_the_password() {
+    fn errors_for_damaged_urls_never_show_the_password() {
         search(|damage| {
             let scheme =
                 damage.random.pick(&["redis", "rediss", "redis+sentinel", "postgres", "pg"]);

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn repetitions_pass_only_for_the_targets_that_were_asked_for() {
+    fn only_exempt_targets_bypass_the_log_throttle() {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let throttle = Throttle { exempt: "sqlx=debug".parse().unwrap(), ..Throttle::default() };
         let counter = Counter(&COUNT).with_filter(throttle);
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn repetitions_are_held_back() {
+    fn repeated_log_messages_are_throttled() {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let counter = Counter(&COUNT).with_filter(Throttle::default());
         tracing::subscriber::with_default(tracing_subscriber::registry().with(counter), || {

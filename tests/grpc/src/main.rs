@@ -35,7 +35,7 @@ fn assert_status(status: &Status, code: Code, text: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_and_their_errors_pass() {
+async fn calls_and_their_errors_are_forwarded_to_the_owner() {
     let (owner, front) = Replica::pair(identity).await;
     let _clock = PacedClock::start();
     for address in [&owner.address, &front.address] {
@@ -62,7 +62,7 @@ async fn a_call_that_has_not_run_is_unavailable_at_the_layers_timeout() {
 /// The timeout of such a call can interrupt an attempt, which then counts as one that may have run.
 /// A real connect takes a moment to fail, so a scripted client refuses at once.
 #[tokio::test(start_paused = true)]
-async fn a_call_without_a_deadline_that_has_not_run_is_unavailable_too() {
+async fn a_call_without_a_deadline_is_unavailable_if_the_owner_refuses_to_connect() {
     async fn refuse(_: http::Request<Body>) -> io::Result<http::Response<Body>> {
         Err(io::ErrorKind::ConnectionRefused.into())
     }
@@ -87,7 +87,7 @@ async fn an_owner_that_renews_but_is_unreachable_is_logged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_that_times_out_has_exceeded_its_deadline() {
+async fn a_call_that_times_out_gets_deadline_exceeded() {
     let (owner, front) = Replica::pair(impatient).await;
     let _clock = PacedClock::start();
     for address in [&owner.address, &front.address] {

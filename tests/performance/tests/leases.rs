@@ -10,7 +10,7 @@ use n_and_i_test_support::RedisServer;
 const WORKERS: usize = 10_000;
 
 #[test]
-fn the_largest_group_is_small_and_renews_by_three_commands() {
+fn the_largest_group_uses_little_memory_and_three_commands_per_renewal() {
     let server = RedisServer::start();
     let mut connection = server.client().get_connection().unwrap();
     // The interval is so long that no lease expires, however slow the machine is.

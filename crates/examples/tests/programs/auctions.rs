@@ -78,7 +78,7 @@ fn auctions_are_listed_and_close_after_their_owner_is_killed() {
 
 #[test]
 #[ignore = "long run in real time"]
-fn an_auction_closes_and_is_deleted_created_again_and_purged() {
+fn an_auction_closes_on_time_and_can_be_deleted_recreated_and_purged() {
     let service = start(1);
     let status = |method, path, body: &str| call(&service, method, path, body).status;
     let ends_at = now() + 3;

@@ -78,7 +78,7 @@ fn each_device_is_polled_by_one_process() {
 }
 
 #[test]
-fn a_service_that_cannot_register_ends_and_says_why() {
+fn a_service_that_cannot_register_exits_with_the_reason() {
     let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
     let wrong = server.url().replace("redis://", "redis://someone:secret@");
     for (url, reason) in
@@ -93,7 +93,7 @@ fn a_service_that_cannot_register_ends_and_says_why() {
 
 #[test]
 #[ignore = "real fault scenario"]
-fn a_file_will_do_for_a_registry() {
+fn workers_share_partitions_through_the_file_registry() {
     let directory = tempfile::tempdir().unwrap();
     let start = || start("file-registry", directory.path(), "", &[]);
     let settle = |processes: &[&Process]| {
@@ -121,7 +121,7 @@ fn a_file_will_do_for_a_registry() {
 
 #[test]
 #[ignore = "long run in real time"]
-fn the_registry_keeps_the_contract() {
+fn the_sqlite_registry_passes_the_contract_checks() {
     let directory = tempfile::tempdir().unwrap();
     let open = async || SqliteRegistry::open(directory.path().join("groups")).unwrap();
     let report = smol::block_on(Contract::new().check(Smol::new(), open)).unwrap();

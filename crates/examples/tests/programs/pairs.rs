@@ -47,7 +47,7 @@ fn all_adapters_share_one_group() {
 }
 
 #[test]
-fn the_program_for_fred_shows_a_wrong_password() {
+fn the_fred_example_reports_a_wrong_password_without_printing_it() {
     let server = RedisServer::start();
     let directory = tempfile::tempdir().unwrap();
     let url = server.url().replace("redis://", "redis://someone:secret@");

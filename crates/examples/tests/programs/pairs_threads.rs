@@ -76,7 +76,7 @@ async fn work(mut peers: Peers, worker: usize, steps: Sender<Step>) {
 
 #[test]
 #[ignore = "long run in real time"]
-fn it_shares_tasks_and_tokens_with_tokio_workers() {
+fn the_example_shares_tasks_with_tokio_workers_and_each_move_raises_the_token() {
     let server = RedisServer::start();
     let (sender, of_tokio) = mpsc::channel();
     let runtime = Runtime::new().unwrap();

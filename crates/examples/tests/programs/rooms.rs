@@ -89,7 +89,7 @@ fn a_rolling_update_scaling_and_draining_fail_no_write() {
 
 #[test]
 #[ignore = "real fault scenario"]
-fn no_change_loses_anything_while_storage_is_away_for_two_seconds() {
+fn scaling_and_draining_lose_no_write_during_a_short_database_outage() {
     let outages = Outages::default();
     let mut service = Service::start_on(Database::dedicated(), "rooms", 3, LONG_INTERVAL);
     let writes = under_load(&mut service, |service, writers| {
@@ -122,7 +122,7 @@ fn no_change_loses_anything_while_storage_is_away_for_two_seconds() {
 
 #[test]
 #[ignore = "real fault scenario"]
-fn no_stale_state_answers_after_a_freeze() {
+fn a_replica_serves_no_stale_state_after_a_freeze() {
     // Both replicas own some of these.
     const ROOMS: [usize; 8] = [0, 1, 2, 3, 27, 28, 29, 30];
     let mut service = Service::start("rooms", 2, LONG_INTERVAL);
@@ -212,7 +212,7 @@ fn an_idle_room_is_unloaded_and_a_stale_copy_is_fenced_off() {
 
 #[test]
 #[ignore = "long run in real time"]
-fn a_room_that_the_database_refuses_costs_its_neighbours_nothing() {
+fn a_room_that_the_database_refuses_does_not_affect_others_in_its_partition() {
     let service = Service::start("rooms", 1, LONG_INTERVAL);
     service.sql("ALTER TABLE rooms ADD CHECK (key <> 31)");
     let address = service.replicas[0].address.clone();

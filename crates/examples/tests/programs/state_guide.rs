@@ -9,7 +9,7 @@ const TABLE: &str =
     "CREATE TEMPORARY TABLE accounts (id bigint PRIMARY KEY, balance bigint, version bigint)";
 
 #[test]
-fn the_statements_write_only_from_the_stored_version() {
+fn the_sql_statements_write_only_if_the_stored_version_matches() {
     let prepare = |name: &str| {
         let mut documentation = SOURCE.lines().filter_map(|line| line.strip_prefix("/// "));
         let statement = documentation.find(|line| line.starts_with(name)).unwrap();

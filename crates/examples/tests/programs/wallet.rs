@@ -84,7 +84,7 @@ fn crashes_and_a_freeze_lose_no_change_and_apply_none_twice() {
 }
 
 #[test]
-fn a_key_gets_its_first_answer_again_and_bad_calls_are_refused() {
+fn a_repeated_idempotency_key_gets_the_same_answer_and_bad_calls_are_refused() {
     let service = Service::start("wallet", 1, SHORT_INTERVAL);
     let runtime = Runtime::new().unwrap();
     let mut client = runtime.block_on(async { customers::client(&service.replicas[0]) });

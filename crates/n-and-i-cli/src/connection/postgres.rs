@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_kinds_of_address_are_taken() {
+    fn every_form_of_postgres_url_is_accepted() {
         for url in [
             "postgres://127.0.0.1/feeds",
             "postgresql://user:password@localhost:5433/feeds?sslmode=require",
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_its_cause() {
+    fn an_invalid_url_error_names_the_bad_parameter() {
         let refused = Database::at("postgres://localhost?channel_binding=require", "postgres");
         assert!(refused.unwrap_err().contains("\"channel_binding\" must be"));
     }

@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_task_that_two_workers_did_is_counted() {
+    fn a_task_done_by_two_workers_is_counted_as_done_twice() {
         let board = Board::new();
         let a = board.add("A");
         let b = board.add("B");
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_leaves_only_an_unfinished_task_to_wait_for() {
+    fn a_crashed_worker_keeps_its_task_on_the_board_only_if_the_task_is_unfinished() {
         let board = Board::new();
         let [a, b, c] = ["A", "B", "C"].map(|name| board.add(name));
         while board.snapshot().waiting() < 2 {

@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn after_data_loss_a_worker_that_returns_first_is_not_the_last_one() {
+    async fn after_data_loss_a_drain_waits_before_deciding_that_its_worker_is_the_last() {
         let mut view = settled(partitions(4)).await;
         let mut progress = Progress::new(view.workers[0].id, Action::Drain);
         progress.accepted(1);

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn it_rings_when_the_clock_shows_the_time_and_not_before() {
+    async fn the_alarm_fires_at_its_deadline_and_not_before() {
         for wait in [0, 1, 30] {
             let at = boot_time().saturating_add(Duration::from_millis(wait));
             alarm(at).await;

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn short_runs_are_followed_by_longer_and_longer_pauses() {
+    fn the_backoff_grows_after_each_short_run() {
         let mut pause = Duration::ZERO;
         let pauses = [(); 10].map(|()| {
             pause = next_backoff(pause, Duration::ZERO);

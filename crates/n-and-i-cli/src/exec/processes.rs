@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_parent_is_read_after_any_name() {
+    fn the_parent_pid_is_parsed_whatever_the_process_name_contains() {
         assert_eq!(parent("7 (sh) S 3 7 7 0"), Pid::from_raw(3));
         assert_eq!(parent("7 (a) R 9 b) (c) S 12 7"), Pid::from_raw(12));
         for bad in ["", "7 (sh", "7 (sh)", "7 (sh) S", "7 (sh) S x", "1 (init) S 0 1"] {

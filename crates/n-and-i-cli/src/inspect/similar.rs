@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_with_a_slip_and_other_prefixes_are_found() {
+    fn mistyped_names_and_other_prefixes_are_found_as_similar() {
         let config = Config::new("feed-raeder", Duration::from_secs(1)).unwrap();
         let similar = |tags: &[&str]| -> Vec<_> {
             let tags: Vec<_> = tags.iter().map(ToString::to_string).collect();
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn longer_names_have_no_more_characters_compared() {
+    fn only_the_start_of_a_long_name_is_compared() {
         for length in [1_000, 10_000] {
             let start = "é".repeat(MAX_COMPARED_CHARACTERS);
             let wanted = format!("{start}{}", "a".repeat(length));

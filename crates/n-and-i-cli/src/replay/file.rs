@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_limit_also_holds_for_input_of_unknown_size() {
+    fn the_size_limit_applies_to_input_of_unknown_size() {
         for size in [0, 4] {
             assert_eq!(read_at_most(&b"1234"[..], size, 4).unwrap().unwrap(), b"1234");
         }

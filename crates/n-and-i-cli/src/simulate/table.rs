@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_takes_only_the_text_that_varies() {
+    fn a_row_stores_only_the_cells_that_vary() {
         for rows in [10, 1_000] {
             let mut table = Table::new(2);
             for row in 0..rows {

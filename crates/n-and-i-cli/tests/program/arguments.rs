@@ -65,7 +65,7 @@ fn is_refused(arguments: &[&str], expected: &[&str]) {
 
 #[cfg(unix)]
 #[test]
-fn wrong_places_of_a_worker_are_usage_errors() {
+fn invalid_store_and_moved_from_options_are_usage_errors() {
     let table: &[(&[&str], &[&str])] = &[
         (&["--postgres", POSTGRES], &["postgres needs partitions: write --partitions 251"]),
         (
@@ -90,7 +90,7 @@ fn wrong_places_of_a_worker_are_usage_errors() {
 }
 
 #[test]
-fn options_come_before_the_environment_and_a_services_own_database_is_left_alone() {
+fn store_options_override_the_environment_and_plain_postgres_url_is_ignored() {
     let closed = Port::claim();
     let address = format!("127.0.0.1:{}", closed.number());
     let redis = &*format!("redis://{address}");
@@ -112,7 +112,7 @@ fn options_come_before_the_environment_and_a_services_own_database_is_left_alone
 }
 
 #[test]
-fn a_wrong_redis_url_in_the_environment_is_one_too() {
+fn an_invalid_redis_url_in_the_environment_is_a_usage_error() {
     let mut command = program(&["inspect", "--name", "x"]);
     let mut program = Program::run(command.env("REDIS_URL", "redis://:hunter2@"));
     assert_eq!(program.end().code(), Some(2));

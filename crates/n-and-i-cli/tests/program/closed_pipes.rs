@@ -16,7 +16,7 @@ fn code_without_reader(arguments: &[&str]) -> Option<i32> {
 }
 
 #[test]
-fn a_finding_is_still_a_failure() {
+fn inspect_exits_with_1_on_a_finding_when_stdout_is_closed() {
     let closed = Port::claim();
     let url = format!("--redis=redis://127.0.0.1:{}", closed.number());
     for more in [&[][..], &["--json"], &["--json", "--owner-of=1"]] {
@@ -26,7 +26,7 @@ fn a_finding_is_still_a_failure() {
 }
 
 #[test]
-fn a_missing_group_keeps_its_code_and_a_watch_ends() {
+fn with_stdout_closed_a_missing_group_exits_with_3_and_a_watch_with_0() {
     let server = RedisServer::start();
     let url = format!("--redis={}", server.url());
     for (command, code) in [
@@ -41,7 +41,7 @@ fn a_missing_group_keeps_its_code_and_a_watch_ends() {
 }
 
 #[test]
-fn a_simulation_keeps_its_verdict() {
+fn simulate_keeps_its_exit_code_when_stdout_is_closed() {
     // Exclusivity is not guaranteed with two interval lengths and total data loss.
     let unsafe_run = [
         "simulate",

@@ -34,7 +34,7 @@ fn bash_completes_commands_options_and_values() {
 }
 
 #[test]
-fn every_shell_hears_of_every_command() {
+fn completions_for_every_shell_list_the_commands() {
     for shell in ["bash", "elvish", "fish", "powershell", "zsh"] {
         let mut program = Program::start(&["completions", shell]);
         assert!(program.end().success());
@@ -57,7 +57,7 @@ fn options(script: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn all_that_was_released_is_there() {
+fn every_released_option_still_exists() {
     let script = program(&["completions", "fish"]).output().unwrap().stdout;
     let today = options(&String::from_utf8(script).unwrap());
     let released = include_str!("../../../../tests/released/options.txt").lines();

@@ -87,7 +87,7 @@ fn drain_waits_for_a_slow_connection() {
 }
 
 #[test]
-fn a_worker_needs_no_ping() {
+fn a_worker_runs_on_a_server_that_refuses_ping() {
     let renamed = RedisServer::start_with(&["--rename-command", "PING", ""]);
     let forbidden = RedisServer::start();
     forbidden.command::<String>(&["ACL", "SETUSER", "default", "-ping"]);

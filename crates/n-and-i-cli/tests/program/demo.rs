@@ -14,7 +14,7 @@ use crate::child::{Program, program};
 
 #[test]
 #[ignore = "long run in real time"]
-fn workers_do_every_task_once_though_they_come_and_go() {
+fn the_demo_does_every_task_once_while_workers_join_leave_and_crash() {
     // Without a store option, the demo uses the in-memory registry.
     let mut command = program(&["demo"]);
     let closed = Port::claim();
@@ -23,7 +23,7 @@ fn workers_do_every_task_once_though_they_come_and_go() {
 
 #[test]
 #[ignore = "long run in real time"]
-fn in_redis_too() {
+fn the_demo_does_every_task_once_on_redis() {
     let server = RedisServer::start();
     let program = Program::start(&["demo", "--redis", &server.url()]);
     eventually("the group is in Redis", || {
@@ -36,7 +36,7 @@ fn in_redis_too() {
 #[cfg(unix)]
 #[test]
 #[ignore = "long run in real time"]
-fn in_postgresql_too() {
+fn the_demo_does_every_task_once_on_postgres() {
     let database = crate::database::Database::new();
     check(Program::start(&["demo", "--partitions", "12", "--postgres", &database.url()]));
 }
@@ -139,7 +139,7 @@ fn fewer_partitions_than_workers_are_refused() {
 }
 
 #[test]
-fn a_redis_that_cannot_be_reached_is_a_failure_at_once() {
+fn an_unreachable_redis_fails_the_demo_at_once() {
     let closed = Port::claim();
     let url = format!("redis://127.0.0.1:{}", closed.number());
     let mut program = Program::start(&["demo", "--redis", &url]);
@@ -150,7 +150,7 @@ fn a_redis_that_cannot_be_reached_is_a_failure_at_once() {
 }
 
 #[test]
-fn a_reader_that_has_seen_enough_ends_it_quietly() {
+fn the_demo_exits_quietly_when_stdout_is_closed() {
     let mut command = program(&["demo"]);
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut reader = BufReader::new(child.stdout.take().unwrap());
@@ -164,7 +164,7 @@ fn a_reader_that_has_seen_enough_ends_it_quietly() {
 
 #[cfg(unix)]
 #[test]
-fn a_signal_ends_it_with_a_summary() {
+fn a_signal_ends_the_demo_with_a_summary() {
     use rustix::process::Signal;
 
     for signal in [Signal::INT, Signal::TERM] {

@@ -39,7 +39,7 @@ fn commands(server: &RedisServer) -> Vec<Vec<String>> {
 
 #[test]
 #[ignore = "long search"]
-fn all_commands_work() {
+fn documented_commands_exit_with_the_expected_code() {
     let server = RedisServer::start();
     server.command::<String>(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
     let commands = commands(&server);
@@ -85,7 +85,7 @@ fn exec(server: &RedisServer, directory: &TempDir, each: bool, script: &str) -> 
 
 #[test]
 #[ignore = "long run in real time"]
-fn there_is_a_program_for_each_partition() {
+fn the_documented_each_command_starts_one_program_per_partition() {
     let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
     let script = "#!/bin/sh\necho \"has $N_AND_I_PARTITION.\"\nexec sleep 600";
     let with_each = true;
@@ -99,7 +99,7 @@ fn there_is_a_program_for_each_partition() {
 
 #[test]
 #[ignore = "long run in real time"]
-fn a_shell_script_is_a_worker() {
+fn the_documented_shell_script_runs_as_a_worker() {
     let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
     let blocks = blocks();
     let script = blocks.iter().find(|block| block.starts_with("#!")).expect("a script");

@@ -78,7 +78,7 @@ fn workers_on_postgres_drain_and_resume() {
 }
 
 #[test]
-fn errors_list_the_candidates_and_a_pending_drain_counts() {
+fn drain_errors_list_the_candidates_and_a_pending_drain_counts_as_drained() {
     for store in Store::both() {
         let drain = |worker: &str| start(&store.url(), "drain", &[worker, "--timeout=0s"]);
         let [id, _] = ["a", "b"].map(|name| {
@@ -108,7 +108,7 @@ fn member<'a>(store: &'a Store, name: &str) -> Worker<'a> {
 }
 
 #[test]
-fn a_stalled_worker_is_waited_for() {
+fn drain_keeps_waiting_when_a_worker_is_stalled() {
     let store = Store::postgres();
     let Store::Postgres(database, _) = &store else { unreachable!() };
     let drain = || finish(start(&store.url(), "drain", &["a", "--timeout=0s"])).1;

@@ -68,7 +68,7 @@ fn send(pid: Pid, signal: Signal) {
 }
 
 #[test]
-fn the_program_has_arguments_and_output_but_no_input() {
+fn the_program_gets_its_arguments_and_output_streams_but_no_input() {
     let server = vacant_server();
     let script = r#"printf '%s|' "$@"; cat; env | grep SUPERVISED
         printf '\x00\xff'; printf 'error\xfe' >&2"#;
@@ -92,7 +92,7 @@ fn the_program_has_arguments_and_output_but_no_input() {
 }
 
 #[test]
-fn with_pairs_it_is_told_its_pair() {
+fn with_pairs_the_program_gets_its_pair_in_the_environment() {
     let server = RedisServer::start();
     let script = r#"echo "$N_AND_I_I of $N_AND_I_N: $N_AND_I_TOKEN $N_AND_I_DRAIN_SECONDS"
         exec sleep 600"#;
@@ -105,7 +105,7 @@ fn with_pairs_it_is_told_its_pair() {
 }
 
 #[test]
-fn with_partitions_it_is_told_which() {
+fn with_partitions_the_program_gets_its_partitions_in_the_environment() {
     let server = vacant_server();
     let script = r#"echo "$N_AND_I_PARTITIONS of $N_AND_I_PARTITION_COUNT, not ${N_AND_I_I-}"
         echo "$N_AND_I_DRAIN_SECONDS""#;
@@ -117,7 +117,7 @@ fn with_partitions_it_is_told_which() {
 
 #[test]
 #[ignore = "long run in real time"]
-fn partitions_that_move_wait_for_the_program_and_not_longer() {
+fn revoked_partitions_move_as_soon_as_the_program_has_exited() {
     let server = vacant_server();
     let directory = tempfile::tempdir().unwrap();
     // The program's shutdown outlasts a lease. Its end shows in a file at once, whereas its output
@@ -151,7 +151,7 @@ fn assert_asked_and_restarted(worker: &Program) {
 
 #[test]
 #[ignore = "long run in real time"]
-fn partitions_that_move_wait_no_longer_than_the_time_to_finish() {
+fn revoked_partitions_move_at_the_drain_timeout_if_the_program_keeps_running() {
     let server = vacant_server();
     let options = ["--partitions=4", "--time-to-finish=4s"];
     let first = start_shell(&server, MEDIUM_INTERVAL, &options, GOES_ON);
@@ -164,7 +164,7 @@ fn partitions_that_move_wait_no_longer_than_the_time_to_finish() {
 
 #[test]
 #[ignore = "real fault scenario"]
-fn without_redis_a_program_with_partitions_has_until_its_lease_is_over() {
+fn in_a_redis_outage_a_program_with_partitions_is_killed_at_the_drain_deadline() {
     let server = vacant_server();
     let worker = start_shell(&server, DRAIN_INTERVAL, &["--partitions=4"], GOES_ON);
     worker.wait_for("started");
@@ -177,7 +177,7 @@ fn without_redis_a_program_with_partitions_has_until_its_lease_is_over() {
 }
 
 #[test]
-fn it_gets_the_stop_signal_and_its_exit_code_is_the_workers() {
+fn the_program_gets_the_stop_signal_and_exec_returns_its_exit_code() {
     for (signal, stop) in [(Signal::TERM, "TERM"), (Signal::INT, "usr1")] {
         let server = vacant_server();
         let script = DRAINS.replace("TERM", stop);
@@ -195,7 +195,7 @@ fn it_gets_the_stop_signal_and_its_exit_code_is_the_workers() {
 }
 
 #[test]
-fn a_command_of_a_script_is_not_interrupted() {
+fn the_stop_signal_does_not_interrupt_a_scripts_running_command() {
     let server = vacant_server();
     let directory = tempfile::tempdir().unwrap();
     // The command runs until the script has received the signal.
@@ -213,7 +213,7 @@ fn a_command_of_a_script_is_not_interrupted() {
 
 #[test]
 #[ignore = "long run in real time"]
-fn a_standby_of_pairs_is_ready_before_it_registers_and_goes_on_when_the_program_has_ended() {
+fn a_pairs_standby_is_ready_before_registering_and_takes_over_after_the_old_program() {
     let server = RedisServer::start();
     let directory = tempfile::tempdir().unwrap();
     let script = DRAINS.replace("echo drained", "sleep 0.3; echo drained; : >drained");
@@ -238,7 +238,7 @@ fn a_standby_of_pairs_is_ready_before_it_registers_and_goes_on_when_the_program_
 
 #[test]
 #[ignore = "real fault scenario"]
-fn its_exit_code_is_the_workers_also_if_it_was_draining_already() {
+fn exec_returns_the_exit_code_of_a_program_that_was_already_draining() {
     let server = RedisServer::start();
     let directory = tempfile::tempdir().unwrap();
     let go = directory.path().join("go");
@@ -265,7 +265,7 @@ fn assert_killed_after(worker: &mut Program, least: Duration) {
 }
 
 #[test]
-fn one_that_does_not_end_is_killed_at_the_deadline_and_not_before() {
+fn a_program_that_does_not_exit_is_killed_at_the_deadline_and_not_before() {
     let options = ["--partitions=1", "--time-to-finish=500ms"];
     for is_stopped in [false, true] {
         let server = vacant_server();
@@ -281,7 +281,7 @@ fn one_that_does_not_end_is_killed_at_the_deadline_and_not_before() {
 
 #[test]
 #[ignore = "long run in real time"]
-fn with_pairs_one_that_does_not_end_has_the_time_that_it_was_told() {
+fn with_pairs_a_program_is_killed_only_after_its_announced_drain_time() {
     let server = RedisServer::start();
     let script = format!("echo $N_AND_I_DRAIN_SECONDS; {GOES_ON}");
     let mut worker = start_shell(&server, DRAIN_INTERVAL, &[WIDE_GAP], &script);
@@ -294,7 +294,7 @@ fn with_pairs_one_that_does_not_end_has_the_time_that_it_was_told() {
 }
 
 #[test]
-fn what_it_leaves_behind_has_the_drain_window_too() {
+fn children_that_outlive_the_program_also_get_the_drain_window() {
     let server = vacant_server();
     // The shell exits before its child.
     let leaves = |then| {
@@ -318,7 +318,7 @@ fn what_it_leaves_behind_has_the_drain_window_too() {
 }
 
 #[test]
-fn workers_that_start_before_redis_work_when_it_is_there() {
+fn workers_that_start_before_redis_share_the_tasks_once_redis_is_up() {
     let mut server = RedisServer::start();
     server.kill();
     let script = r#"echo "$N_AND_I_I of $N_AND_I_N"; sleep 600"#;
@@ -335,7 +335,7 @@ fn workers_that_start_before_redis_work_when_it_is_there() {
 }
 
 #[test]
-fn one_that_ends_by_itself_is_started_again_later_and_later() {
+fn a_program_that_exits_is_restarted_with_exponential_backoff() {
     let server = vacant_server();
     let worker =
         start_shell(&server, LONG_INTERVAL, &["--partitions=1", "-v"], "echo started; exit 7");
@@ -351,7 +351,7 @@ fn one_that_ends_by_itself_is_started_again_later_and_later() {
 
 #[test]
 #[ignore = "long run in real time"]
-fn a_shutdown_between_two_runs_is_a_success() {
+fn a_shutdown_during_the_restart_backoff_exits_with_0() {
     let server = vacant_server();
     let mut worker = start_shell(&server, LONG_INTERVAL, &["--partitions=1", "-v"], "exit 7");
     worker.wait_for_error("delay=12.8s");
@@ -391,7 +391,7 @@ fn a_program_that_does_not_start_ends_the_worker() {
 }
 
 #[test]
-fn wrong_arguments_say_what_would_be_right() {
+fn usage_errors_name_the_valid_arguments() {
     let closed = Port::claim();
     let url = format!("redis://127.0.0.1:{}", closed.number());
     for (more, message) in [
@@ -419,7 +419,7 @@ fn wrong_arguments_say_what_would_be_right() {
 }
 
 #[test]
-fn an_idle_worker_ends_at_once_when_it_is_asked_to() {
+fn an_idle_worker_exits_at_once_on_sigterm() {
     let server = RedisServer::start();
     let mut worker = start_shell(&server, "1h", &["-v"], "echo started");
     worker.wait_for_error("discover started");

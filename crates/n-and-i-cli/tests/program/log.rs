@@ -27,13 +27,13 @@ fn verbosity_grows_with_every_v() {
 }
 
 #[test]
-fn the_environment_can_ask_too() {
+fn rust_log_sets_the_verbosity_and_an_invalid_value_is_reported() {
     assert!(log(&[], "n_and_i=info").contains("discover started"));
     assert!(log(&[], "n_and_i=loud").contains("RUST_LOG is ignored"));
 }
 
 #[test]
-fn directives_for_the_program_leave_exec_its_warnings() {
+fn log_directives_for_the_program_do_not_silence_execs_warnings() {
     // Nothing listens on this port.
     let port = Port::claim();
     let url = format!("redis://127.0.0.1:{}", port.number());

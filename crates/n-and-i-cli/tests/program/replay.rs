@@ -179,7 +179,7 @@ fn a_row_per_key_and_minute_is_replayed_with_a_warning() {
 }
 
 #[test]
-fn an_error_in_a_file_of_another_shape_names_the_expected_one() {
+fn an_error_for_a_wrong_file_layout_describes_the_expected_layout() {
     for file in ["key,minute,calls\na,09:00,5\na,09:01,6", "minute,key,calls\n09:00,a,5\n09:00,b,6"]
     {
         let message = replay(file).unwrap_err();

@@ -28,7 +28,7 @@ fn number(object: &Value, field: &str) -> f64 {
 }
 
 #[test]
-fn one_seed_gives_one_run() {
+fn the_same_seed_gives_the_same_output() {
     for format in [&[][..], &["--json"]] {
         let lines = |seed| run(&[SHORT, format, &["--seed", seed]]);
         assert_eq!(lines("3"), lines("3"));
@@ -37,7 +37,7 @@ fn one_seed_gives_one_run() {
 }
 
 #[test]
-fn a_single_run_is_a_table_with_one_row() {
+fn a_single_run_prints_a_table_with_one_row() {
     let (code, lines, errors) = run(&[SHORT, &["--faults", "none", "--interval", "1500ms"]]);
     assert_eq!((code, errors.as_str()), (Some(0), ""));
     let [settings, _, heads, figures, _, verdict] = &lines[..] else { panic!("{lines:#?}") };
@@ -50,7 +50,7 @@ fn a_single_run_is_a_table_with_one_row() {
 }
 
 #[test]
-fn several_values_are_runs_in_all_combinations() {
+fn lists_of_values_run_in_every_combination() {
     let options = ["--faults=none", "--intervals=120", "--gap=0.1,0.3", "--workers=2,4,30"];
     let (code, lines, errors) = run(&[&["simulate"], &options]);
     assert_eq!((code, errors.as_str()), (Some(0), ""));
@@ -92,7 +92,7 @@ fn combinations_are_generated_on_demand_up_to_a_limit() {
 }
 
 #[test]
-fn every_setting_is_in_the_object() {
+fn the_json_output_includes_every_setting() {
     let options = [
         "--gap=0.2",
         "--delay=2ms",
@@ -124,7 +124,7 @@ fn faults_happen_as_often_as_asked_for() {
 }
 
 #[test]
-fn planned_changes_have_a_cost() {
+fn each_scenario_reports_the_cost_of_its_own_kinds_of_change() {
     let scenarios = "rolling-restart,join-and-leave,one-of-each";
     let objects = objects(&["--scenario", scenarios, "--every", "8"]);
     let kinds = ["lost_per_restart", "lost_per_join", "lost_per_leave", "lost_per_crash"];
@@ -170,7 +170,7 @@ fn a_group_that_does_not_settle_is_measured_to_the_end() {
 }
 
 #[test]
-fn a_broken_promise_ends_the_run_and_is_a_failure() {
+fn an_exclusivity_violation_is_reported_and_exits_with_1() {
     // Exclusivity is not guaranteed with two interval lengths and total data loss.
     let options = ["--faults", "flush=0.5,other-interval=2", "--intervals", "2000"];
     let seeds = ["--seed", "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20"];
@@ -230,7 +230,7 @@ fn wrong_arguments_are_usage_errors() {
 }
 
 #[test]
-fn help_has_every_field_and_fault() {
+fn the_help_lists_every_field_and_fault() {
     let (code, lines, _) = run(&[&["simulate", "--help"]]);
     assert_eq!(code, Some(0));
     let text = lines.join("\n");

@@ -83,14 +83,14 @@ fn published_libraries_link_to_the_manual() {
 }
 
 #[test]
-fn another_address_in_a_link_is_replaced() {
+fn the_repository_address_is_replaced_in_links() {
     let page = "[a](https://old/blob/HEAD/a.md), [b](https://b) and [c](x/blob/HEAD/c.md#d)";
     let new = "[a](new/blob/HEAD/a.md), [b](https://b) and [c](new/blob/HEAD/c.md#d)";
     assert_eq!(with_address_in_links(page, "new"), new);
 }
 
 #[test]
-fn another_address_is_replaced() {
+fn the_repository_address_is_replaced_in_git_dependencies() {
     let page = "a = { git = \"https://old\" }\nb = { git = \"x\", features = [] }\n--git old a";
     let new = "a = { git = \"new\" }\nb = { git = \"new\", features = [] }\n--git new a";
     assert_eq!(with_address(page, "new"), (new.to_owned(), 3));

@@ -135,7 +135,7 @@ fn labels_in(template: &str) -> impl Iterator<Item = &str> {
 }
 
 #[test]
-fn rules_are_well_formed_and_about_what_there_is() {
+fn alert_rules_are_well_formed_and_use_only_existing_metrics() {
     let checker = Checker(recorded());
     let yaml = include_str!("../../../../docs/operations/alerts.yml");
     let documents = Yaml::load_from_str(yaml).expect("YAML");
@@ -169,7 +169,7 @@ fn rules_are_well_formed_and_about_what_there_is() {
 }
 
 #[test]
-fn the_dashboard_is_about_what_there_is() {
+fn the_dashboard_uses_only_existing_metrics_and_labels() {
     let checker = Checker(recorded());
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/operations/dashboard.json");
     // JSON is YAML.

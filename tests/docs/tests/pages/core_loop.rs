@@ -34,7 +34,7 @@ fn turn(
 }
 
 #[test]
-fn the_readme_has_this_loop() {
+fn the_readme_quotes_the_tested_loop() {
     let source = include_str!("core_loop.rs");
     let (_, from_turn) = source.split_once("/// Run this").unwrap();
     let (turn, _) = from_turn.split_once("\n#[test]").unwrap();

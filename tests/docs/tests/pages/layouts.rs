@@ -8,7 +8,7 @@ use n_and_i::{Config, Pair, Share, partitions_of};
 const PAGE: &str = include_str!("../../../../docs/internals/layouts.md");
 
 #[test]
-fn partitions_are_where_the_table_says() {
+fn partitions_are_assigned_as_the_documented_table_shows() {
     let lines = PAGE.lines().filter_map(|line| line.strip_prefix("12 partitions, "));
     let found = lines.map(|line| {
         let (workers, owned) = line.split_once(": ").expect("a colon");
@@ -41,7 +41,7 @@ fn keys_hash_as_the_table_says() {
 }
 
 #[test]
-fn fields_are_where_the_page_says() {
+fn stored_fields_are_at_their_documented_offsets() {
     let example = |start: &str| {
         let line = PAGE.lines().find(|line| line.starts_with(start)).expect(start);
         line.split('"').nth(1).expect("a text in quotes")

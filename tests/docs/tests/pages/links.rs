@@ -86,7 +86,7 @@ fn broken(page: &Path, link: &str) -> Option<String> {
 }
 
 #[test]
-fn links_within_the_repository_lead_somewhere() {
+fn no_link_within_the_repository_is_broken() {
     let mut found = Vec::new();
     pages(&root(), &mut found);
     assert!(found.iter().any(|page| page.ends_with("docs/guides/getting-started.md")), "{found:?}");
@@ -102,7 +102,7 @@ fn links_within_the_repository_lead_somewhere() {
 }
 
 #[test]
-fn a_link_that_leads_nowhere_is_found() {
+fn a_broken_link_is_detected() {
     let page = root().join("README.md");
     assert_eq!(broken(&page, "docs/reference/guarantees.md"), None);
     assert!(broken(&page, "docs/no-such-page.md").is_some());

@@ -143,7 +143,7 @@ fn every_value_of_a_label_is_on_the_page() {
 }
 
 #[test]
-fn the_page_names_no_metric_that_there_is_not() {
+fn the_page_names_exactly_the_metrics_that_exist() {
     let recorded = recorded();
     let page = page();
     let is_part = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';

@@ -4,7 +4,7 @@ use std::fs::{read_dir, read_to_string};
 use std::path::Path;
 
 #[test]
-fn programs_are_those_of_the_examples() {
+fn programs_in_the_manual_match_the_examples() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     for (page, example) in [
         ("README.md", "pairs"),

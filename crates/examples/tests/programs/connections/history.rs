@@ -90,7 +90,7 @@ fn check_takeover(rest: &str) {
 }
 
 #[test]
-fn a_closed_or_idle_connection_is_no_owner() {
+fn a_closed_or_idle_connection_does_not_count_as_an_owner() {
     check_takeover("closes 7 at 19");
     check_takeover("lease expired\ncloses 7 at 30");
 }

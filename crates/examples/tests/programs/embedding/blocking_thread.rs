@@ -126,14 +126,14 @@ fn run(config: &Config<Partitions>, job_length: Duration) -> Result<Report, Fail
 
 #[test]
 #[ignore = "long search"]
-fn long_jobs_pass_with_load_balancing() {
+fn the_loop_passes_the_test_kit_with_long_jobs_and_load_balancing() {
     let report = run(&config().with_load_balancing(), 3 * INTERVAL).unwrap();
     assert!(report.abandoned > 0 && report.frozen_writes > 0, "{report:?}");
 }
 
 #[test]
 #[ignore = "long search"]
-fn short_jobs_pass_by_count() {
+fn the_loop_passes_the_test_kit_with_short_jobs_and_no_load_balancing() {
     let report = run(&config(), STEP).unwrap();
     assert!(report.completed > 1_000 * report.cases, "{report:?}");
 }

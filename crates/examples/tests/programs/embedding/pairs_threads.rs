@@ -126,7 +126,7 @@ impl Simulated {
 
 #[test]
 #[ignore = "long search"]
-fn it_passes_every_check() {
+fn the_loop_passes_the_strict_test_kit() {
     let config = Config::new("pairs-threads", INTERVAL).unwrap();
     let result = LoopTest::pairs(&config, TASKS).strict().run(|host| {
         let now = host.now();

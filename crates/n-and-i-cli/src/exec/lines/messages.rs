@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_malformed_message_is_named_once_and_hides_no_other() {
+    fn a_malformed_message_is_reported_once_and_the_next_message_is_read() {
         let long = "{".repeat(65_536) + EXAMPLE;
         for (bytes, line, error) in [
             (&br#"{"type":"lode"}"#[..], r#"{"type":"lode"}"#, "expected one of `released`"),

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_message_is_named_once_and_passed_on() {
+    fn a_malformed_message_is_reported_once_and_passed_through() {
         let quoted = format!("{EXAMPLE} is next");
         let long = EXAMPLE.to_owned() + &" ".repeat(65_536);
         for (bytes, line, error) in [

@@ -73,17 +73,17 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_keeps_crashing_on_work_outlasts_its_backoff_but_not_for_ever() {
+    fn repeated_crashes_with_partitions_extend_the_grace_period_up_to_a_limit() {
         assert_eq!(graces([(0, true), (1, true), (31, true), (630, true)]), [5, 90, 90, 90]);
     }
 
     #[test]
-    fn a_rare_crash_hands_the_work_over_after_an_interval() {
+    fn rare_crashes_keep_the_grace_period_at_one_interval() {
         assert_eq!(graces([(0, true), (600, true), (1_200, true)]), [5, 5, 5]);
     }
 
     #[test]
-    fn a_crash_without_work_blames_no_partition_and_clears_none() {
+    fn a_crash_without_partitions_neither_counts_nor_resets_the_crash_history() {
         assert_eq!(graces([(0, false), (1, true), (2, false), (3, true)]), [5, 5, 5, 90]);
     }
 }

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_gives_a_fresh_period_even_if_it_ends_just_in_time() {
+    fn a_pause_restarts_the_watchdog_period_even_if_it_ends_before_the_deadline() {
         for resumed in [29, 500] {
             let mut watchdog = Watchdog::default();
             watchdog.handle_alive(at(0), PERIOD);

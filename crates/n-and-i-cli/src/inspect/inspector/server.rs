@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_fault_is_named() {
+    fn each_fault_in_the_server_info_gives_one_finding() {
         const HEALTHY: &str = "redis_version:7.0.15\r\nrole:master\r\nconnected_slaves:0\r\nmaxmemory:0\r\n\
                                maxmemory_policy:noeviction\r\nused_memory:1\r\naof_last_write_status:ok\r\n";
         for (changed, expected) in [

@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn each_sentinel_must_outwait_the_lag() {
+    fn a_sentinel_timeout_too_short_for_the_replica_lag_is_a_finding() {
         assert_remedies(&recommended(), &[]);
         let mut setup =
             Replication { sentinels: sentinels([30_000, 14_999, 8_000]), ..recommended() };
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_must_outwait_the_lag() {
+    fn a_cluster_node_timeout_too_short_for_the_replica_lag_is_a_finding() {
         let cluster =
             |node_timeout| Replication { node_timeout, sentinels: vec![], ..recommended() };
         assert_remedies(&cluster(Some(15_000)), &[]);
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_a_finding_exactly_if_the_servers_suffice_for_two_primaries() {
+    fn min_replicas_is_a_finding_exactly_if_two_primaries_could_both_write() {
         for replicas in 1..10 {
             for wanted in 1..10 {
                 let setup = Replication { replicas, min_replicas: Some(wanted), ..recommended() };
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn the_advice_for_an_unprotected_primary_meets_both_conditions() {
+    fn the_remedy_for_an_unprotected_primary_covers_min_replicas_and_timeouts() {
         let mut setup = Replication {
             connected_replicas: 3,
             replicas: 3,
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn disconnected_replicas_are_dealt_with_first() {
+    fn the_remedy_for_disconnected_replicas_is_to_forget_them_first() {
         let mut setup = Replication { replicas: 3, ..recommended() };
         assert_remedies(&setup, &["SENTINEL RESET feeds"]);
         setup.sentinels.clear();
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tool_that_reads_the_replication_stream_is_no_replica() {
+    fn a_tool_that_reads_the_replication_stream_is_not_counted_as_a_replica() {
         let info = "connected_slaves:2\r\n\
                     slave0:ip=127.0.0.1,port=6380,state=online,offset=14,lag=0\r\n\
                     slave1:ip=127.0.0.1,port=0,state=online,offset=0,lag=0\r\n";
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn with_an_unknown_lag_a_timeout_is_a_finding_or_limits_the_lag() {
+    fn with_an_unknown_lag_a_timeout_gives_a_finding_or_a_note_on_the_largest_safe_lag() {
         let hopeless = unreadable([15_000, 5_999, 15_000]);
         assert_remedies(&hopeless, &["down-after-milliseconds 15000 "]);
         assert_eq!(hopeless.lag_note(), None);
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn the_advised_lag_suits_the_timeouts_that_stay() {
+    fn the_advised_max_lag_fits_the_timeouts_that_need_no_change() {
         let unprotected = |timeouts| Replication { needs_replicas: false, ..unreadable(timeouts) };
         assert_remedies(&unprotected([30_000; 3]), &["max-lag 10 "]);
         assert_remedies(&unprotected([5_000; 3]), &["max-lag 10 ", " 15000 "]);

@@ -319,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_of_all_servers_are_put_in_words() {
+    fn script_errors_of_each_server_version_are_reduced_to_command_and_reason() {
         const SCRIPT: &str =
             "local call = redis.call\nlocal x = not y and call('INFO', 'server')\nreturn 1";
         for (line, words) in [

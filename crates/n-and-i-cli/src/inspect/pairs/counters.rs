@@ -148,7 +148,7 @@ mod tests {
     const PLACES: &str = "places 0000030000 00256 1 9c 3 3 4 41 40 3 1f a0 7      2";
 
     #[test]
-    fn guards_of_both_ways_are_read() {
+    fn guard_keys_are_parsed_with_and_without_partitions() {
         let guard = Guard::read(COUNTERS).unwrap();
         let expected = Guard {
             partitions: None,
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_intervals_say_what_a_group_is_like() {
+    fn the_group_state_is_derived_from_the_latest_interval_counts() {
         use State::{Changing, Flapping, Settled, Starting};
         for (counts, count, expected) in [
             (&[][..], 3, Starting),
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn work_that_no_worker_owns_for_long_is_named() {
+    fn tasks_that_stay_without_an_owner_are_reported() {
         let not_owned = |counts: &[u64], partitions| {
             let closed = (10..).zip(counts).map(|(interval, &count)| Closed { interval, count });
             not_owned(&closed.collect::<Vec<_>>(), partitions)
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn absurd_counts_prolong_no_loop() {
+    fn huge_counts_do_not_cause_long_loops() {
         let counts = (10..17).map(|interval| (interval, u64::from(u32::MAX) - interval % 2));
         let closed: Vec<_> = counts.map(|(interval, count)| Closed { interval, count }).collect();
         assert_eq!(not_owned(&closed, None).as_deref(), Some("no task has"));

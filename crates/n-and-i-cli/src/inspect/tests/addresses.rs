@@ -12,7 +12,7 @@ fn start_at(store: &Store, name: &str, address: &str) -> Worker {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wildcard_is_a_finding() {
+async fn a_wildcard_address_is_a_finding() {
     let store = Store::new();
     let _workers = ["a", "b", "c", "d"].map(|name| start_at(&store, name, "0.0.0.0:80"));
     let _other = start_at(&store, "e", "http://[::]:80");
@@ -24,7 +24,7 @@ async fn a_wildcard_is_a_finding() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shared_address_is_a_finding_but_a_restart_with_the_same_address_is_none() {
+async fn a_shared_address_is_a_finding_but_a_restart_with_the_same_address_is_not() {
     let store = Store::new();
     let crashed = start_at(&store, "a", "service:80");
     pass(30.0).await;
@@ -42,7 +42,7 @@ async fn a_shared_address_is_a_finding_but_a_restart_with_the_same_address_is_no
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_missing_address_is_a_finding_if_others_have_one_and_no_rollout_goes_on() {
+async fn a_missing_address_is_a_finding_if_others_have_one_except_during_a_rollout() {
     let store = Store::new();
     let _without = store.start("a", partitions(6));
     pass(90.0).await;
@@ -83,7 +83,7 @@ async fn with_unreachable_owner() -> (Store, Worker, Worker) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unreachable_owner_is_a_finding_while_the_fault_lasts_but_a_crash_is_none() {
+async fn an_unreachable_owner_is_a_finding_only_until_it_is_reachable_or_crashes() {
     let (store, owner, forwarder) = with_unreachable_owner().await;
     forward_for_seconds(30, &forwarder.handle, Handle::record_reachable).await;
     store.report().await.assert_healthy(&[3, 3]);
@@ -97,7 +97,7 @@ async fn an_unreachable_owner_is_a_finding_while_the_fault_lasts_but_a_crash_is_
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_advised_drain_ends_the_finding() {
+async fn draining_an_unreachable_owner_clears_the_finding() {
     let (store, owner, forwarder) = with_unreachable_owner().await;
     owner.handle.drain().unwrap();
     forward_for_seconds(15, &forwarder.handle, Handle::record_unreachable).await;

@@ -126,12 +126,12 @@ async fn deploy<S: 'static>(
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_pairs() {
+async fn deployments_with_pairs_cause_no_finding() {
     deploy(|_| pairs("feeds"), SHORT_JOB, 40.0).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_partitions() {
+async fn deployments_with_partitions_cause_no_finding() {
     let report = deploy(|_| partitions(12), SHORT_JOB, 30.0).await.report().await;
     assert_eq!(report.state, Some(State::Absent));
     report.assert_shows("NOT WORKING: ");
@@ -140,13 +140,13 @@ async fn with_partitions() {
 
 /// With addresses, workers poll eagerly during a change, which misleads the estimate of silence.
 #[tokio::test(start_paused = true)]
-async fn with_addresses() {
+async fn deployments_with_addresses_cause_no_finding() {
     deploy(|name| partitions(24).with_address(format!("{name}:80")).unwrap(), SHORT_JOB, 30.0)
         .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_load_balancing_and_announced_stops() {
+async fn deployments_with_load_balancing_and_announced_stops_cause_no_finding() {
     deploy(|_| partitions(12).with_load_balancing().with_announced_stop(true), SHORT_JOB, 40.0)
         .await;
 }
@@ -154,6 +154,6 @@ async fn with_load_balancing_and_announced_stops() {
 /// Each pause lasts until a whole job has run and its load has been reported.
 #[tokio::test(start_paused = true)]
 #[ignore = "long search"]
-async fn with_long_jobs() {
+async fn deployments_with_long_jobs_cause_no_finding() {
     deploy(|_| partitions(12).with_load_balancing(), Duration::from_mins(3), 300.0).await;
 }

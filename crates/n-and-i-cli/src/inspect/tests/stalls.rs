@@ -47,7 +47,7 @@ async fn a_crashed_worker_is_a_finding_until_others_have_its_partitions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crash_of_most_workers_shows() {
+async fn a_crash_of_most_workers_is_a_finding() {
     let (store, workers) = settled(vec![partitions(6); 3]).await;
     workers[..2].iter().for_each(Worker::crash);
     pass(7.5).await;
@@ -57,7 +57,7 @@ async fn a_crash_of_most_workers_shows() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_group_that_only_probes_is_silent_for_inspect_and_for_gateways() {
+async fn probes_without_renewals_leave_a_group_overdue_for_inspect_and_gateways() {
     let config = partitions(4);
     let (store, workers) = settled(vec![config.clone(); 2]).await;
     let probe = Request::new(store.view().await.unwrap().workers[0].id, Says::Stays);
@@ -128,7 +128,7 @@ async fn a_standby_does_not_hide_that_no_member_works() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn estimated_silence_counts_only_once_it_has_outlasted_a_renewal() {
+async fn a_seemingly_overdue_worker_is_a_finding_only_after_a_renewal_period() {
     let (store, _workers) = settled(vec![partitions(4); 2]).await;
     let healthy = store.view().await.unwrap();
     let mut suspect = healthy.clone();
@@ -167,7 +167,7 @@ async fn partitions_that_the_next_renewals_do_not_reclaim_are_a_finding() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn more_intervals_tell_settled_pairs_from_flapping_ones() {
+async fn a_longer_history_distinguishes_settled_pairs_from_flapping_pairs() {
     for (counts, state, problems) in
         [([2, 2], State::Settled, &[][..]), ([2, 3], State::Flapping, &["keeps going up and down"])]
     {

@@ -29,7 +29,7 @@ fn only_a_difference_is_reported(option: &str, agreeing: &str, differing: &str) 
 }
 
 #[test]
-fn in_a_url_of_redis() {
+fn an_ignored_redis_url_parameter_is_reported_only_if_it_names_another_database() {
     let server = RedisServer::start();
     server.command::<String>(&["CONFIG", "SET", "requirepass", "hunter2"]);
     let url = |database| format!("redis://:hunter2@127.0.0.1:{}?db={database}", server.port());
@@ -37,7 +37,7 @@ fn in_a_url_of_redis() {
 }
 
 #[test]
-fn in_a_url_of_postgres() {
+fn an_ignored_postgres_url_parameter_is_reported_only_if_it_names_another_database() {
     let database = Database::new();
     let url = |name| format!("{}?database={name}", database.url());
     only_a_difference_is_reported("--postgres", &url(database.name()), &url("hunter2"));

@@ -26,7 +26,7 @@ fn a_worker_and_inspect_follow_a_failover() {
 }
 
 #[test]
-fn a_url_that_does_not_fit_the_sentinel_ends_the_command() {
+fn a_wrong_url_for_a_sentinel_fails_the_command_with_advice() {
     let server = RedisServer::start();
     let sentinel = Sentinel::watching(server.port(), "");
     let right = Sentinel::url_of(&[&sentinel]);

@@ -79,7 +79,7 @@ impl Drop for Terminal {
 
 #[test]
 #[ignore = "long run in real time"]
-fn the_picture_tells_who_does_what() {
+fn the_screen_shows_tasks_joins_and_crashes() {
     let terminal = Terminal::start(&["demo"]);
     terminal.wait_for_picture(", ...");
     terminal.wait_for_picture("done twice 0");
@@ -89,7 +89,7 @@ fn the_picture_tells_who_does_what() {
 }
 
 #[test]
-fn a_key_or_a_signal_ends_it_and_gives_the_terminal_back() {
+fn a_key_or_a_signal_ends_the_demo_and_restores_the_terminal() {
     for key in [&b"\x03"[..], b"q", b""] {
         let terminal = Terminal::start(&["demo"]);
         terminal.wait_for_picture("WORKER");
@@ -103,7 +103,7 @@ fn a_key_or_a_signal_ends_it_and_gives_the_terminal_back() {
 }
 
 #[test]
-fn the_log_is_part_of_the_picture_and_stays_afterwards() {
+fn the_log_is_shown_on_the_screen_and_remains_after_the_exit() {
     let mut server = RedisServer::start();
     let terminal = Terminal::start(&["demo", "--redis", &server.url()]);
     terminal.wait_for_picture(", ...");

@@ -9,7 +9,7 @@ use crate::exec::timing::{MEDIUM_INTERVAL, vacant_server};
 
 #[test]
 #[ignore = "long run in real time"]
-fn even_if_it_ignores_the_stop_signal_and_has_no_time_to_finish() {
+fn partitions_stay_exclusive_with_an_ignored_stop_signal_and_a_zero_drain_timeout() {
     let (server, log) = (vacant_server(), TaskLog::new());
     let options =
         [&["--partitions=12", "--time-to-finish=0s"][..], &log.program("stubborn")].concat();

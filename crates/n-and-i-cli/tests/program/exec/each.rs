@@ -40,7 +40,7 @@ fn wait_for_starts(worker: &Program, word: &str, count: usize) {
 
 #[test]
 #[ignore = "long run in real time"]
-fn only_the_programs_of_partitions_that_move_end_and_each_moves_when_its_own_has_ended() {
+fn only_revoked_partitions_stop_and_each_moves_once_its_own_program_exits() {
     let server = vacant_server();
     let directory = tempfile::tempdir().unwrap();
     let go = directory.path().join("go");
@@ -68,7 +68,7 @@ fn only_the_programs_of_partitions_that_move_end_and_each_moves_when_its_own_has
 }
 
 #[test]
-fn it_is_told_its_partition() {
+fn each_program_gets_its_partition_in_the_environment() {
     let server = vacant_server();
     let script = r#"echo "$N_AND_I_PARTITION,$N_AND_I_PARTITIONS of $N_AND_I_PARTITION_COUNT \
 $((N_AND_I_TOKEN > 0)) $N_AND_I_DRAIN_SECONDS ${N_AND_I_SUPERVISED-}"; sleep 600"#;
@@ -89,7 +89,7 @@ $((N_AND_I_TOKEN > 0)) $N_AND_I_DRAIN_SECONDS ${N_AND_I_SUPERVISED-}"; sleep 600
 
 #[test]
 #[ignore = "long run in real time"]
-fn one_that_is_late_is_killed_with_all_that_it_started_and_the_others_go_on() {
+fn a_program_that_misses_its_deadline_is_killed_with_its_children_while_others_run() {
     let server = vacant_server();
     let options = [&FOUR[..], &["--time-to-finish=300ms"]].concat();
     let mut first = start_shell(&server, MEDIUM_INTERVAL, &options, STUBBORN);
@@ -106,7 +106,7 @@ fn one_that_is_late_is_killed_with_all_that_it_started_and_the_others_go_on() {
 }
 
 #[test]
-fn one_that_ends_by_itself_is_started_again_and_the_others_go_on() {
+fn a_program_that_exits_is_restarted_while_the_others_keep_running() {
     let server = vacant_server();
     let script = format!(r#"if [ $N_AND_I_PARTITION = 1 ]; then echo "again"; exit 7; fi; {SAYS}"#);
     let mut worker = start_shell(&server, LONG_INTERVAL, &FOUR, &script);
@@ -121,7 +121,7 @@ fn one_that_ends_by_itself_is_started_again_and_the_others_go_on() {
 }
 
 #[test]
-fn without_restarts_the_first_that_ends_by_itself_ends_all() {
+fn without_restarts_the_first_program_to_exit_stops_all_others() {
     let server = vacant_server();
     let directory = tempfile::tempdir().unwrap();
     let go = directory.path().join("go");
@@ -140,7 +140,7 @@ fn without_restarts_the_first_that_ends_by_itself_ends_all() {
 }
 
 #[test]
-fn the_highest_exit_code_is_the_workers() {
+fn exec_returns_the_highest_exit_code_of_its_programs() {
     let server = vacant_server();
     let script = SAYS.replace("exit'", "exit $((N_AND_I_PARTITION * 2 % 5))'");
     let mut worker = start_shell(&server, LONG_INTERVAL, &FOUR, &script);
@@ -166,7 +166,7 @@ fn a_program_that_does_not_start_ends_the_worker_with_one_message() {
 }
 
 #[test]
-fn a_killed_keeper_takes_its_program_with_it_and_another_follows() {
+fn killing_a_keeper_process_kills_and_restarts_only_its_program() {
     let server = vacant_server();
     let supervisor = start_shell(&server, LONG_INTERVAL, &FOUR, STUBBORN);
     wait_for_starts(&supervisor, "pids", 4);
@@ -183,7 +183,7 @@ fn a_killed_keeper_takes_its_program_with_it_and_another_follows() {
 
 #[test]
 #[ignore = "real fault scenario"]
-fn a_keeper_that_hangs_does_not_keep_its_partition() {
+fn a_hung_keeper_process_does_not_keep_its_partition() {
     let server = vacant_server();
     let options = [&FOUR[..], &["--time-to-finish=300ms"]].concat();
     let mut first = start_shell(&server, MEDIUM_INTERVAL, &options, STUBBORN);
@@ -204,7 +204,7 @@ fn a_keeper_that_hangs_does_not_keep_its_partition() {
 
 #[test]
 #[ignore = "real fault scenario"]
-fn a_worker_that_is_killed_or_stopped_leaves_no_program() {
+fn a_killed_or_frozen_worker_leaves_no_program_running() {
     for signal in [Signal::KILL, Signal::STOP] {
         let server = vacant_server();
         let options = [&FOUR[..], &["--time-to-finish=300ms"]].concat();
@@ -224,7 +224,7 @@ fn a_worker_that_is_killed_or_stopped_leaves_no_program() {
 
 #[test]
 #[ignore = "real fault scenario"]
-fn without_redis_all_end_in_time_even_if_the_supervisor_is_stopped() {
+fn in_a_redis_outage_all_programs_end_even_if_the_supervisor_is_frozen() {
     let mut server = vacant_server();
     let supervisor = start_shell(&server, MEDIUM_INTERVAL, &FOUR, STUBBORN);
     wait_for_starts(&supervisor, "pids", 4);
@@ -238,7 +238,7 @@ fn without_redis_all_end_in_time_even_if_the_supervisor_is_stopped() {
 }
 
 #[test]
-fn a_killed_supervisor_leaves_nothing_even_if_its_worker_is_killed_too() {
+fn a_killed_supervisor_leaves_no_process_even_if_its_worker_is_killed_too() {
     for both in [false, true] {
         let server = vacant_server();
         let supervisor = start_shell(&server, LONG_INTERVAL, &FOUR, STUBBORN);
@@ -258,7 +258,7 @@ fn a_killed_supervisor_leaves_nothing_even_if_its_worker_is_killed_too() {
 
 #[test]
 #[ignore = "real fault scenario"]
-fn no_partition_is_ever_two_programs_whatever_happens_to_their_workers() {
+fn no_partition_runs_in_two_programs_at_once_under_worker_faults() {
     let server = vacant_server();
     let directory = tempfile::tempdir().unwrap();
     let log = directory.path().join("log");

@@ -50,7 +50,7 @@ pub(super) fn wait_until_gone(pids: &[Pid]) {
 }
 
 #[test]
-fn a_killed_supervisor_leaves_nothing() {
+fn a_killed_supervisor_leaves_no_process_running() {
     let server = vacant_server();
     let mut supervisor = start_shell(&server, LONG_INTERVAL, &SHORT_DRAIN, STUBBORN);
     let mut pids = processes(&supervisor, 0);
@@ -62,7 +62,7 @@ fn a_killed_supervisor_leaves_nothing() {
 
 #[test]
 #[ignore = "real fault scenario"]
-fn a_worker_that_is_killed_or_stopped_leaves_nothing_and_another_follows() {
+fn a_killed_or_frozen_worker_leaves_no_process_and_is_replaced() {
     let server = vacant_server();
     // Without `-v`, the log leaves out a repeated message.
     let options = [&SHORT_DRAIN[..], &["-v"]].concat();
@@ -83,13 +83,13 @@ fn a_worker_that_is_killed_or_stopped_leaves_nothing_and_another_follows() {
 
 #[test]
 #[ignore = "real fault scenario"]
-fn without_redis_a_program_with_partitions_ends_even_if_the_supervisor_is_stopped() {
+fn in_a_redis_outage_a_program_with_partitions_ends_despite_a_frozen_supervisor() {
     check_outage_with_stopped_supervisor(vacant_server(), MEDIUM_INTERVAL, &SHORT_DRAIN);
 }
 
 #[test]
 #[ignore = "real fault scenario"]
-fn without_redis_a_program_with_pairs_ends_even_if_the_supervisor_is_stopped() {
+fn in_a_redis_outage_a_program_with_pairs_ends_despite_a_frozen_supervisor() {
     check_outage_with_stopped_supervisor(RedisServer::start(), DRAIN_INTERVAL, &[WIDE_GAP]);
 }
 
@@ -125,7 +125,7 @@ fn supervisor_and_worker_killed_at_once_take_the_program_with_them() {
 
 #[test]
 #[ignore = "real fault scenario"]
-fn children_from_before_are_reaped_and_outlive_a_killed_worker() {
+fn inherited_child_processes_are_reaped_and_outlive_a_killed_worker() {
     let server = vacant_server();
     let wrapper = shell(&server, MEDIUM_INTERVAL, &SHORT_DRAIN, STUBBORN);
     let mut before = Command::new("bash");
@@ -149,7 +149,7 @@ fn children_from_before_are_reaped_and_outlive_a_killed_worker() {
 }
 
 #[test]
-fn signals_to_the_worker_and_blocked_ones_change_nothing() {
+fn signals_to_the_worker_and_a_blocked_sigchld_do_not_disturb_a_shutdown() {
     let server = vacant_server();
     let wrapper = shell(&server, LONG_INTERVAL, &["--partitions=1"], DRAINS);
     let mut blocked = Command::new("env");

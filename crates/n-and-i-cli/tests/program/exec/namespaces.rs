@@ -21,7 +21,7 @@ fn contained(options: &[&str], wrapper: &Command) -> Program {
 }
 
 #[test]
-fn without_a_proc_of_its_own_it_does_not_join() {
+fn exec_refuses_to_join_if_proc_belongs_to_another_pid_namespace() {
     let server = RedisServer::start();
     let mut outer = contained(&[], &shell(&server, "200ms", &[], "echo started"));
     assert_eq!(outer.end().code(), Some(1));
@@ -32,7 +32,7 @@ fn without_a_proc_of_its_own_it_does_not_join() {
 }
 
 #[test]
-fn as_the_first_process_it_reaps_and_takes_signals() {
+fn exec_as_pid_1_reaps_orphans_and_handles_sigterm() {
     let server = vacant_server();
     let script = format!("(sleep 0.1 & exit 0); {DRAINS}");
     let mut outer =
@@ -57,7 +57,7 @@ fn as_the_first_process_it_reaps_and_takes_signals() {
 
 /// The first process of a namespace ignores every signal for which it has no handler.
 #[test]
-fn as_the_first_process_it_stops_on_sigquit() {
+fn exec_as_pid_1_stops_on_sigquit() {
     let server = vacant_server();
     let wrapper = shell(&server, LONG_INTERVAL, &["--partitions=1"], DRAINS);
     let mut outer = contained(&["--mount-proc"], &wrapper);
@@ -67,7 +67,7 @@ fn as_the_first_process_it_stops_on_sigquit() {
 }
 
 #[test]
-fn killed_as_the_first_process_it_leaves_nothing() {
+fn killing_exec_as_pid_1_leaves_no_process_running() {
     let server = vacant_server();
     let outer =
         contained(&["--mount-proc"], &shell(&server, LONG_INTERVAL, &SHORT_DRAIN, STUBBORN));

@@ -32,7 +32,7 @@ fn an_empty_variable_does_not_disable_the_guard() {
 }
 
 #[test]
-fn one_server_under_two_urls_is_no_move() {
+fn two_urls_for_the_same_server_are_not_treated_as_a_move() {
     let server = RedisServer::start();
     let proxy = FaultProxy::start(server.port());
     let alias = format!("redis://127.0.0.1:{}", proxy.port());

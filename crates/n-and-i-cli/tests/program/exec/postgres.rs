@@ -75,7 +75,7 @@ fn a_gateway_finds_the_address_and_a_bad_one_is_refused() {
 
 #[test]
 #[ignore = "real fault scenario"]
-fn it_waits_for_a_server_that_is_away_and_tells_no_password() {
+fn exec_waits_for_an_unavailable_server_and_logs_no_password() {
     let mut server = PostgresServer::start();
     let url = server.url("postgres").replace("postgres@", "postgres:hunter2@");
     server.stop();

@@ -52,7 +52,7 @@ fn a_worker_is_ready_from_its_first_contact_until_it_exits() {
 
 #[test]
 #[ignore = "long run in real time"]
-fn a_worker_that_waits_for_the_old_ones_to_go_is_ready() {
+fn a_worker_is_ready_while_it_waits_for_incompatible_old_workers_to_leave() {
     let (directory, closed) = (tempfile::tempdir().unwrap(), Port::claim());
     let [by_pairs, by_partitions, empty] = [(); 3].map(|()| RedisServer::start());
     let old = [(&by_pairs, &[][..]), (&by_partitions, &["--partitions=2"])]
@@ -107,7 +107,7 @@ fn a_worker_that_waits_for_a_move_is_ready_only_if_the_new_store_accepts_writes(
 }
 
 #[test]
-fn a_worker_is_not_ready_while_its_program_is_away() {
+fn a_worker_is_not_ready_while_its_program_is_disconnected() {
     let (mut server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
     server.kill();
     let (ready, ran) = (directory.path().join("ready"), directory.path().join("ran"));

@@ -60,7 +60,7 @@ fn a_prefix_from_a_file_is_shown_escaped_and_still_works() {
 }
 
 #[test]
-fn a_healthy_rollout_is_taken_for_no_slip() {
+fn a_healthy_rollout_logs_no_misconfiguration_warning() {
     for options in [&["-v"][..], &["-v", "--partitions=2"], &["-v", "--partitions=2", "--each"]] {
         let server = RedisServer::start();
         let mut old = start_shell(&server, "500ms", options, DRAINS);

@@ -59,7 +59,7 @@ fn a_deleted_record_is_a_finding_until_the_whole_key_is_deleted() {
 }
 
 #[test]
-fn other_deleted_fields_are_findings_too() {
+fn a_deleted_field_of_the_lease_table_is_a_finding() {
     for field in ["s0", "free", "unknown"] {
         let store = Store::Redis(RedisServer::start());
         two_owners(&store);

@@ -10,7 +10,7 @@ const RAW: &str = "\u{1b}[2J\né\u{9b}\u{202e}";
 const ESCAPED: &str = r"\u{1b}[2J\né\u{9b}\u{202e}";
 
 #[test]
-fn in_suggested_groups() {
+fn control_characters_are_escaped_in_suggested_groups() {
     let store = Store::Redis(RedisServer::start());
     let url = store.url();
     Worker::sole_owner(&store, RAW, "x");
@@ -24,7 +24,7 @@ fn in_suggested_groups() {
 }
 
 #[test]
-fn in_worker_names_and_logged_server_errors() {
+fn control_characters_are_escaped_in_worker_names_and_logged_server_errors() {
     let store = Store::postgres();
     let Store::Postgres(database, _) = &store else { unreachable!() };
     let url = store.url();

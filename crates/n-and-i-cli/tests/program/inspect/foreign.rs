@@ -35,7 +35,7 @@ fn assert_problems(url: &str, expected: &[&str]) {
 }
 
 #[test]
-fn a_counter_is_a_finding_at_any_interval() {
+fn a_foreign_counter_is_a_finding_at_any_interval() {
     for interval_seconds in [HOUR, 60] {
         beside_a_group(|server| {
             assert_problems(&server.url(), &[]);
@@ -57,7 +57,7 @@ fn a_counter_at_the_interval_of_the_group_is_found_without_a_scan() {
 }
 
 #[test]
-fn the_counters_of_a_former_group_are_no_finding() {
+fn the_counters_of_a_former_group_are_not_a_finding() {
     for interval_seconds in [HOUR, 60] {
         beside_a_group(|server| {
             let intervals_ago = 2;
@@ -95,7 +95,7 @@ fn watching_scans_for_counters_once_and_not_for_each_snapshot() {
 }
 
 #[test]
-fn a_finding_ends_with_its_counter_without_another_scan() {
+fn deleting_a_foreign_counter_clears_its_finding_without_another_scan() {
     beside_a_group(|server| {
         let intervals_ago = 0;
         count(server, 2 * HOUR, intervals_ago);

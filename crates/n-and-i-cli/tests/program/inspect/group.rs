@@ -29,7 +29,7 @@ fn write_group(server: &RedisServer, partitions: Option<i32>, counts: [&str; 2])
 }
 
 #[test]
-fn a_group_is_seen_to_settle() {
+fn inspect_reports_a_group_as_absent_and_then_as_settled() {
     let server = RedisServer::start();
     let url = server.url();
     let mut absent = report(&url, &["--intervals", "5"]);
@@ -71,7 +71,7 @@ fn a_group_is_seen_to_settle() {
 }
 
 #[test]
-fn with_pairs_the_first_line_follows_the_counters() {
+fn with_pairs_the_status_line_is_derived_from_the_counters() {
     let server = RedisServer::start();
     for (counts, start) in [
         (["3", "3"], "WORKING: a steady number of workers has registered"),
@@ -86,7 +86,7 @@ fn with_pairs_the_first_line_follows_the_counters() {
 }
 
 #[test]
-fn with_pairs_the_owner_of_a_task_is_known_by_its_index() {
+fn with_pairs_owner_of_reports_the_index_of_the_owner() {
     let server = RedisServer::start();
     write_group(&server, None, ["3", "3"]);
     let seen = |task| look(&server.url(), &["--owner-of", task]);
@@ -103,7 +103,7 @@ fn with_pairs_the_owner_of_a_task_is_known_by_its_index() {
 }
 
 #[test]
-fn a_question_for_an_owner_that_has_no_answer_says_why() {
+fn owner_of_explains_why_it_cannot_find_an_owner() {
     let mut server = RedisServer::start();
     let url = server.url();
     let error_status = 1;
@@ -148,7 +148,7 @@ fn counters_are_read_for_as_many_intervals_as_asked_for() {
 }
 
 #[test]
-fn a_group_can_be_seen_by_a_user_who_may_only_read() {
+fn a_read_only_user_can_inspect_a_group() {
     let server = RedisServer::start();
     let rules = ["on", ">secret", "~*", "+@all", "-@write", "-@dangerous", "+info", "+client"];
     server.command::<String>(&[&["ACL", "SETUSER", "onlooker"], &rules[..]].concat());
@@ -211,7 +211,7 @@ fn watching_prints_a_line_for_each_change() {
 }
 
 #[test]
-fn a_look_that_is_cut_short_does_not_say_that_nothing_is_wrong() {
+fn an_interrupted_inspect_fails_and_prints_no_report() {
     let server = RedisServer::start();
     write_group(&server, None, ["2", "2"]);
     let before = server.calls("eval");

@@ -31,7 +31,7 @@ fn has_row(text: &str, expected: [&str; 3]) -> bool {
 }
 
 #[test]
-fn each_worker_has_what_the_table_says() {
+fn reported_assignments_match_the_lease_table() {
     for store in Store::both() {
         let without =
             |partitions: &[i32], reason| json!([{ "partitions": partitions, "reason": reason }]);
@@ -89,7 +89,7 @@ fn each_worker_has_what_the_table_says() {
 }
 
 #[test]
-fn what_the_dead_had_is_without_an_owner() {
+fn partitions_of_evicted_workers_are_reported_without_an_owner() {
     for store in Store::both() {
         let mut first = Worker::sole_owner(&store, "", "x");
         let mut second = Worker::new(&store, "second", 4);
@@ -189,7 +189,7 @@ fn assert_first_is_silent(store: &Store) {
 }
 
 #[test]
-fn on_redis_a_crash_shows_in_the_numbers_of_answers() {
+fn on_redis_a_crash_is_detected_from_the_answer_numbers() {
     let store = Store::Redis(RedisServer::start());
     // `inspect` takes a third of an interval to confirm. The others are silent after a whole one.
     let mut workers = uneven_workers(&store, Duration::from_secs(15));
@@ -200,7 +200,7 @@ fn on_redis_a_crash_shows_in_the_numbers_of_answers() {
 }
 
 #[test]
-fn on_postgres_a_crash_shows_in_the_time_of_the_latest_request() {
+fn on_postgres_a_crash_is_detected_from_the_time_of_the_latest_request() {
     let store = Store::postgres();
     let Store::Postgres(database, _) = &store else { unreachable!() };
     renew(&mut uneven_workers(&store, Duration::from_hours(1)), 3);
@@ -211,7 +211,7 @@ fn on_postgres_a_crash_shows_in_the_time_of_the_latest_request() {
 }
 
 #[test]
-fn workers_that_the_group_refuses_are_told_by_their_terms() {
+fn refused_workers_are_reported_with_their_terms() {
     for store in Store::both() {
         let mut worker = Worker::new(&store, "first", 4);
         worker.ask(Says::Stays, "");
@@ -233,7 +233,7 @@ fn workers_that_the_group_refuses_are_told_by_their_terms() {
 }
 
 #[test]
-fn a_running_group_is_never_to_be_deleted() {
+fn inspect_does_not_advise_deleting_a_group_that_a_newer_version_runs() {
     let store = Store::Redis(RedisServer::start());
     let Store::Redis(server) = &store else { return };
     let mut worker = Worker::new(&store, "first", 4);

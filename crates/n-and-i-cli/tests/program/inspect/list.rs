@@ -42,7 +42,7 @@ fn groups_of_every_prefix_are_listed_until_their_workers_leave() {
 }
 
 #[test]
-fn pairs_are_found_among_many_keys_and_a_refusal_is_no_empty_list() {
+fn pairs_are_listed_among_many_keys_and_a_denied_scan_is_an_error() {
     let server = RedisServer::start();
     let fill = r"for n = 1, 5000 do redis.call('SET', n, '') end
         return redis.call('MSET', '{foreign}:guard', 'text', '{\255}:guard', '', '{}:guard', '')";
@@ -160,7 +160,7 @@ fn rows_read(database: &Database) -> i64 {
 }
 
 #[test]
-fn ten_times_the_groups_read_ten_times_the_rows_in_postgresql() {
+fn listing_groups_in_postgres_reads_rows_in_proportion_to_their_number() {
     // The count includes the index entries of dead row versions. A transaction that is open in any
     // database of the server keeps those from being pruned, and adds about half to the count. So
     // this test shares its server neither with other tests nor with autovacuum.

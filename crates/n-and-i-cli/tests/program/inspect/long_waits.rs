@@ -80,7 +80,7 @@ fn a_long_wait_for_pairs_is_named_and_ends_when_the_group_is_deleted() {
 
 /// The store does not record such refusals, so there is no finding that could name the wait.
 #[test]
-fn a_long_interval_gets_a_note_with_the_wait_for_either_way_of_sharing() {
+fn a_long_interval_gets_a_note_with_the_wait_for_pairs_and_for_partitions() {
     let server = RedisServer::start();
     leave_pairs_behind(&server);
     let notes = report(&server.url(), &[])["notes"].to_string();

@@ -11,7 +11,7 @@ use super::{has_problems, look, report};
 use crate::child::Program;
 
 #[test]
-fn a_new_worker_is_seen_to_wait_and_then_to_guard() {
+fn a_move_is_reported_as_waiting_and_then_as_guarding() {
     for store in Store::both() {
         let url = store.url();
         let reaches = |phase| {
@@ -36,7 +36,7 @@ fn a_new_worker_is_seen_to_wait_and_then_to_guard() {
 }
 
 #[test]
-fn a_guard_owns_no_task_and_a_straggler_is_a_finding() {
+fn a_guard_owns_no_task_and_a_refused_old_worker_is_a_finding() {
     let store = Store::Redis(RedisServer::start());
     let url = store.url();
     let interval = Duration::from_hours(1) + Duration::from_millis(1);

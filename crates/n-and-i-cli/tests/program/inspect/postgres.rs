@@ -21,7 +21,7 @@ fn advised<'a>(finding: &'a Value, keyword: &str) -> &'a str {
 }
 
 #[test]
-fn a_group_comes_and_goes() {
+fn inspect_follows_a_group_from_its_first_join_to_its_last_leave() {
     let store = Store::postgres();
     let url = store.url();
     let watch = Program::start(&["inspect", "--name", "x", "--postgres", &url, "--watch"]);
@@ -54,7 +54,7 @@ fn a_group_comes_and_goes() {
 }
 
 #[test]
-fn what_is_wrong_with_a_database_is_named() {
+fn schema_and_privilege_problems_are_findings_with_a_remedy() {
     let database = Database::new();
     let url = database.url();
     let seen = report(&url, &[]);
@@ -90,7 +90,7 @@ fn what_is_wrong_with_a_database_is_named() {
 
 #[test]
 #[ignore = "real fault scenario"]
-fn a_server_that_is_a_replica_or_away_is_named_without_the_password() {
+fn a_replica_or_an_unreachable_server_is_reported_without_the_password() {
     let mut server = PostgresServer::start();
     let replica = server.start_replica();
     has_problems(&report(&replica.url("postgres"), &[]), &["this is a replica"]);
@@ -149,7 +149,7 @@ fn damage_from_a_restore_is_named() {
 }
 
 #[test]
-fn revoked_execute_and_a_fence_are_named() {
+fn a_revoked_execute_privilege_and_a_read_only_fence_are_findings() {
     let database = Database::new();
     let url = database.url();
     let name = database.name();
@@ -289,7 +289,7 @@ fn a_row_lock_is_reported_only_for_the_group_that_it_blocks() {
 
 /// Pgpool-II sends a message to the primary if it starts with `SET`, and a lone read to any server.
 #[test]
-fn every_query_starts_as_a_workers_does_so_that_a_proxy_chooses_the_primary() {
+fn every_query_starts_with_set_so_that_a_proxy_routes_it_to_the_primary() {
     let server = Arc::new(PostgresServer::start_with(&["log_line_prefix="]));
     let database = Database::on(&server);
     let url = database.url();

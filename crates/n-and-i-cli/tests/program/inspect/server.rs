@@ -5,7 +5,7 @@ use n_and_i_test_support::{RedisServer, eventually};
 use super::{comes_to_find, has_problems, look, report, settles, worker};
 
 #[test]
-fn settings_that_endanger_a_group_are_wrong() {
+fn unsafe_memory_settings_are_findings() {
     let server = RedisServer::start_with(&["--maxmemory", "1gb"]);
     has_problems(&report(&server.url(), &[]), &[]);
     for (setting, value, safe, problem) in [
@@ -38,7 +38,7 @@ fn an_eviction_policy_without_a_memory_limit_is_a_note() {
 }
 
 #[test]
-fn replicas_need_a_primary_that_waits_for_them() {
+fn a_replica_and_an_unsafe_min_replicas_to_write_are_findings() {
     let primary = RedisServer::start_with(&["--repl-diskless-sync-delay", "0"]);
     let replica = RedisServer::start();
     let port = primary.port().to_string();
@@ -68,7 +68,7 @@ fn replicas_need_a_primary_that_waits_for_them() {
 }
 
 #[test]
-fn keys_that_workers_would_not_leave_so_are_wrong() {
+fn an_invalid_guard_key_is_a_finding() {
     let server = RedisServer::start();
     let ahead = "counters 1 0000001000 c 1 a b 9000000000";
     for (words, problems) in [
@@ -89,7 +89,7 @@ fn keys_that_workers_would_not_leave_so_are_wrong() {
 }
 
 #[test]
-fn a_server_that_does_not_answer_is_wrong() {
+fn an_unresponsive_server_is_a_finding() {
     let mut server = RedisServer::start();
     server.suspend();
     let seen = report(&server.url(), &[]);

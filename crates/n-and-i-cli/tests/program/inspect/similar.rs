@@ -8,7 +8,7 @@ use super::{look, report};
 use crate::child::Program;
 
 #[test]
-fn a_mistyped_name_has_an_exit_code_of_its_own_and_similar_ones_are_named() {
+fn a_mistyped_name_exits_with_3_and_lists_similar_groups() {
     let store = Store::Redis(RedisServer::start());
     let url = store.url();
     assert_eq!(look(&url, &[]).0, Some(3));

@@ -22,7 +22,7 @@ fn user(server: &RedisServer, allowed: &str, without: &str) -> String {
 }
 
 #[test]
-fn a_worker_needs_these_permissions_and_no_others() {
+fn each_listed_permission_is_required_and_together_they_suffice() {
     let server = RedisServer::start();
     for ((partitions, options), allowed) in WAYS.into_iter().zip(ALLOWED) {
         let url = user(&server, allowed, "");
@@ -61,7 +61,7 @@ fn a_worker_needs_these_permissions_and_no_others() {
 }
 
 #[test]
-fn before_there_is_a_group_it_may_share_in_either_way() {
+fn without_a_group_permissions_are_checked_for_both_pairs_and_partitions() {
     let server = RedisServer::start();
     let pairs = report(&user(&server, ALLOWED[0], ""), &[]);
     has_problems(&pairs, &[]);
@@ -73,14 +73,14 @@ fn before_there_is_a_group_it_may_share_in_either_way() {
 }
 
 #[test]
-fn a_command_that_was_taken_away_is_named() {
+fn a_disabled_redis_command_is_a_finding() {
     let server = RedisServer::start_with(&["--rename-command", "INCR", "\"\""]);
     has_problems(&report(&server.url(), &[]), &["Redis refuses what workers need: INCR: Unknown"]);
     has_problems(&report(&server.url(), &["--partitions", "12"]), &[]);
 }
 
 #[test]
-fn a_service_that_refuses_info_in_scripts_is_wrong() {
+fn a_service_that_refuses_info_in_scripts_is_a_finding() {
     let server = RedisServer::start();
     // No script may run AUTH, and the error is the same.
     let service = Service::start(server.port(), b"('INFO'", b"('AUTH'");
@@ -116,7 +116,7 @@ fn works_with_partitions(service: &Service, server: &RedisServer) {
 }
 
 #[test]
-fn nothing_stays_of_a_look_that_is_cut_short() {
+fn a_killed_inspect_leaves_no_keys_behind() {
     let server = RedisServer::start();
     for _ in 0..10 {
         let before = server.calls("evalsha");
@@ -130,7 +130,7 @@ fn nothing_stays_of_a_look_that_is_cut_short() {
 }
 
 #[test]
-fn several_can_look_at_the_same_moment() {
+fn concurrent_inspect_runs_do_not_interfere() {
     let server = RedisServer::start();
     let arguments = ["inspect", "--name", "x", "--redis", &server.url()];
     let mut onlookers: Vec<_> = (0..20).map(|_| Program::start(&arguments)).collect();
@@ -141,7 +141,7 @@ fn several_can_look_at_the_same_moment() {
 }
 
 #[test]
-fn a_service_that_does_not_tell_when_writes_were_lost_is_wrong() {
+fn a_service_that_hides_its_replication_id_is_a_finding() {
     let server = RedisServer::start();
     let service = Service::start(server.port(), b"'master_replid:", b"'master_absent:");
     let seen = report(&service.url(), &[]);

@@ -210,7 +210,7 @@ fn partitions_stay_exclusive_in_random_histories() {
 }
 
 #[test]
-fn a_program_that_has_not_connected_holds_nothing_and_is_signalled_at_once() {
+fn an_unconnected_program_holds_no_partition_and_gets_the_stop_signal_at_once() {
     let mut world = World::new();
     world.grant(0);
     assert_eq!(world.machine.poll_event(world.now), None);

@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_watching_repeats_the_scan_and_only_after_a_minute() {
+    async fn the_scan_is_repeated_only_in_watch_mode_and_only_after_a_minute() {
         let scans = [Frequency::Once, Frequency::EachMinute].map(|frequency| {
             let latest = Some(Scanned { at: Instant::now(), length: None, limit: None });
             CounterScan { frequency, latest }
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_last_two_intervals_are_recent() {
+    fn only_counters_of_the_last_two_intervals_count_as_recent() {
         let now = 1_800_000_012_345;
         for length in [100, 5_000, 60_000, 3_600_000] {
             let recent = [0, 1, 2, 3].map(|age| length_if_recent(now / length - age, now));

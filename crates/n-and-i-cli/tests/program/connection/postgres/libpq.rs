@@ -226,7 +226,7 @@ fn variables_that_cannot_be_honoured_are_refused_by_name() {
 
 #[test]
 #[ignore = "long run in real time"]
-fn a_service_comes_after_the_url_and_before_the_environment() {
+fn a_service_file_overrides_the_environment_but_not_the_url() {
     let setup = Setup::new();
     let services = "# The first value counts.
         [prod]

@@ -93,7 +93,7 @@ fn a_failure_shows_until_the_partition_recovers_or_the_program_ends() {
 
 #[test]
 #[ignore = "long run in real time"]
-fn a_released_partition_comes_back_without_its_failures() {
+fn a_regained_partition_starts_without_its_earlier_failures() {
     let server = vacant_server();
     let mut first = Relay::start(&server);
     first.wait_for_gains(2);
@@ -116,7 +116,7 @@ fn a_released_partition_comes_back_without_its_failures() {
 }
 
 #[test]
-fn only_a_socket_announces_the_messages_whatever_exec_has_inherited() {
+fn the_failures_feature_is_announced_only_in_socket_mode_and_never_inherited() {
     let script = r#"echo "features: ${N_AND_I_FEATURES-none}""#;
     for (mode, features) in [
         (&["--socket"][..], "features: failures"),

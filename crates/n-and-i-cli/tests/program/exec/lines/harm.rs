@@ -44,7 +44,7 @@ fn has_failing_pod(deployment: &Deployment) -> bool {
 
 #[test]
 #[ignore = "real fault scenario"]
-fn a_poisonous_partition_stays_on_one_worker() {
+fn a_partition_that_crashes_its_program_stays_on_one_worker() {
     let (server, script) = (RedisServer::start(), crashes_on("5"));
     let start = || start_shell(&server, MEDIUM_INTERVAL, &SOCKET, &script);
     let workers = [(); 4].map(|()| start());
@@ -65,7 +65,7 @@ fn a_poisonous_partition_stays_on_one_worker() {
 
 #[test]
 #[ignore = "real fault scenario"]
-fn a_release_that_crashes_on_work_stalls() {
+fn the_rollout_of_a_version_that_crashes_on_work_stalls() {
     let mut deployment = Deployment::start(INTERVAL, &SOCKET, &crashes_on(""));
     deployment.roll_out(&crashes_on(ALL));
     deployment.run_until("the new pod fails, or replaces an old one", |deployment| {
@@ -118,7 +118,7 @@ fn one_unavailable_pod_lets_a_rollout_pass_a_poisonous_partition() {
 
 #[test]
 #[ignore = "real fault scenario"]
-fn a_standby_becomes_ready_again_but_no_worker_that_may_still_be_broken() {
+fn a_failing_worker_becomes_ready_again_only_as_a_standby_without_load_balancing() {
     let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
     let allow = |user, commands| {
         server.command::<()>(&["ACL", "SETUSER", user, "on", ">secret", "~*", commands]);

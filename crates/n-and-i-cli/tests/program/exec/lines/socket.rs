@@ -67,7 +67,7 @@ fn a_removed_directory_is_recreated_for_the_next_run() {
 }
 
 #[test]
-fn a_child_that_reads_standard_input_gets_that_of_exec_and_hides_no_partition() {
+fn a_child_that_reads_stdin_gets_execs_stdin_and_consumes_no_partition_message() {
     let server = vacant_server();
     let (reader, mut writer) = io::pipe().unwrap();
     let script = format!("cat <&0 & exec {PYTHON}");
@@ -166,7 +166,7 @@ fn other_workers_serve_the_partitions_until_a_crashed_program_has_connected_agai
 
 #[test]
 #[ignore = "long run in real time"]
-fn a_program_that_exits_with_code_0_twice_hands_its_partitions_over_as_after_one_exit() {
+fn two_exits_with_code_0_do_not_delay_the_handover_as_two_crashes_do() {
     let (server, directory) = (vacant_server(), tempfile::tempdir().unwrap());
     // Two runs exit at their first partition, and the third never connects.
     let script = format!(

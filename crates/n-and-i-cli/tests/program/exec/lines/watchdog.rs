@@ -32,7 +32,7 @@ fn start(server: &RedisServer, directory: &TempDir, period: Duration) -> Program
 }
 
 #[test]
-fn the_next_run_starts_unarmed() {
+fn the_watchdog_is_disarmed_after_a_restart() {
     let (server, directory) = (vacant_server(), TempDir::new().unwrap());
     let period = Duration::from_secs(1);
     let exec = start(&server, &directory, period);
