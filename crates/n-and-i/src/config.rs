@@ -344,7 +344,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn parts_come_back_as_they_went_in() {
+    fn a_config_returns_the_settings_that_it_was_given() {
         let config = Config::new("grüße", SECOND).unwrap().with_prefix("a:b:").unwrap();
         let group = config.group();
         assert_eq!((group.name(), group.prefix(), group.tag()), ("grüße", "a:b:", "a:b:{grüße}:"));
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_parts_are_refused_by_name() {
+    fn an_invalid_setting_is_refused_with_its_name_and_value() {
         let good = || Config::new("a", SECOND).unwrap();
         let partitioned = |count| good().with_partitions(count).map(|_| good());
         let weighted = |weight| good().with_partitions(1)?.with_weight(weight).map(|_| good());

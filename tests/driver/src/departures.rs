@@ -103,22 +103,22 @@ async fn replace(group: &mut Group) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_is_added() {
+async fn a_join_pauses_partitions_for_at_most_25_ms() {
     check("added", async |group| group.start()).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_is_replaced() {
+async fn replacing_a_worker_pauses_partitions_for_at_most_25_ms() {
     check("replaced", replace).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_is_drained() {
+async fn draining_a_worker_pauses_partitions_for_at_most_25_ms() {
     check("drained", async |group| group.workers[0].drain().unwrap()).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_is_resumed() {
+async fn resuming_a_worker_pauses_partitions_for_at_most_25_ms() {
     check("resumed", async |group| {
         group.workers[0].drain().unwrap();
         pass(20.0).await;
@@ -129,12 +129,12 @@ async fn a_worker_is_resumed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_stops_without_a_successor() {
+async fn a_stop_without_a_successor_pauses_partitions_for_at_most_25_ms() {
     check("stopped", async |group| group.workers[0].stop()).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn several_workers_stop_without_a_successor() {
+async fn several_stops_without_successors_pause_partitions_for_at_most_25_ms() {
     for gap in [0.0, 0.4] {
         check(&format!("three stopped, {gap} s apart"), async |group| {
             for worker in &group.workers[..3] {

@@ -42,7 +42,7 @@ async fn the_last_worker_drains_only_by_force() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn if_all_drain_at_once_the_last_one_resumes() {
+async fn if_all_workers_drain_at_once_the_last_worker_resumes() {
     let fleet = Fleet::of_three(Server::new().link(), partitions(12)).await;
     fleet.workers.iter().for_each(|worker| worker.drain().unwrap());
     assert!(fleet.counts_after_seconds(5.0).await.contains(&12));
@@ -141,7 +141,7 @@ async fn a_balanced_group_keeps_a_drain_while_it_moves_to_another_registry() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_is_not_taken_for_the_last_while_the_others_reclaim_their_partitions() {
+async fn a_drain_succeeds_while_the_other_workers_reclaim_partitions_after_data_loss() {
     let server = Server::new();
     let fleet = Fleet::of_three(server.link().with_views(), partitions(12)).await;
     server.restart();

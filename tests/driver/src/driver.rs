@@ -143,7 +143,7 @@ async fn an_unread_change_is_replaced_and_never_repeats_what_was_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_is_dead_at_its_end_before_anybody_was_told() {
+async fn a_lease_expires_on_time_even_before_the_driver_is_polled() {
     let (_tokio, registry, mut peers) = start();
     let held = lease(&mut peers).await;
     registry.plan([Fault::Hang]);
@@ -196,7 +196,7 @@ impl Registry for Forgetful {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_registry_that_forgets_everything_is_an_error_and_no_storm() {
+async fn repeated_data_loss_is_reported_and_causes_no_retry_storm() {
     let registry = Arc::new(Forgetful(AtomicU32::new(0)));
     let config = config().with_partitions(60).unwrap();
     let peers = discover_on(Tokio::with_tokio_clock(), Arc::clone(&registry), config).unwrap();

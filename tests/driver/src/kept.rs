@@ -40,7 +40,7 @@ async fn replace_within_seconds<S: Send + 'static>(
 }
 
 #[tokio::test(start_paused = true)]
-async fn does_not_block_a_change_of_parameters() {
+async fn a_drained_worker_does_not_block_a_change_of_parameters() {
     for (config, seconds) in
         [(partitions(7), 18.0), (at_interval_seconds(1), 14.0), (at_interval_seconds(8), 27.0)]
     {
@@ -51,7 +51,7 @@ async fn does_not_block_a_change_of_parameters() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn does_not_block_a_move() {
+async fn a_drained_worker_does_not_block_a_move() {
     async fn moves_within_seconds<S: Send + 'static>(seconds: f64, config: Config<S>) {
         let (old, new, ledger) = (Server::new(), Server::new(), Ledger::default());
         let moved = || join(new.link().moved_from(old.link()), config.clone());
@@ -62,7 +62,7 @@ async fn does_not_block_a_move() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn does_not_block_the_rollback_of_a_move() {
+async fn a_drained_worker_does_not_block_the_rollback_of_a_move() {
     let (old, new, ledger) = (Server::new(), Server::new(), Ledger::default());
     let moved = || join(new.link().moved_from(old.link()), partitions(12));
     let (kept, _) =
@@ -72,7 +72,7 @@ async fn does_not_block_the_rollback_of_a_move() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn takes_the_name_back_only_when_it_is_resumed() {
+async fn a_drained_worker_takes_the_group_name_back_only_when_resumed() {
     let (server, ledger) = (Server::new(), Ledger::default());
     let link = server.link();
     let new = || join(link.clone(), partitions(7));
@@ -88,7 +88,7 @@ async fn takes_the_name_back_only_when_it_is_resumed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stays_in_a_group_that_nobody_else_wants() {
+async fn a_drained_worker_stays_healthy_in_an_uncontested_group() {
     let (server, ledger) = (Server::new(), Ledger::default());
     let kept = work(join(server.link(), partitions(12)), 1, &ledger);
     pass(20.0).await;
@@ -113,7 +113,7 @@ async fn superseded(old: impl Registry, new: impl Registry, ledger: &Ledger) -> 
 }
 
 #[tokio::test(start_paused = true)]
-async fn does_not_take_the_name_when_the_store_restarts_empty() {
+async fn a_drained_worker_does_not_take_the_group_name_after_data_loss() {
     let (server, ledger) = (Server::new(), Ledger::default());
     let link = server.link();
     superseded(link.clone(), link.clone(), &ledger).await;
@@ -128,7 +128,7 @@ async fn does_not_take_the_name_when_the_store_restarts_empty() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn does_not_keep_a_resume_from_reaching_a_paused_successor() {
+async fn a_drained_worker_does_not_block_a_resume_command_to_its_drained_successor() {
     let (server, ledger) = (Server::new(), Ledger::default());
     let (registry, config) = (server.link().with_views(), partitions(7));
     let [_, successor] = superseded(server.link(), registry.clone(), &ledger).await;

@@ -214,7 +214,7 @@ async fn each_call_checks_the_owner_of_its_own_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn mistakes_in_the_set_up_are_named() {
+async fn each_setup_mistake_gets_its_own_error() {
     let server = Server::new();
     let by_pairs = join(server.link(), pairs("pairs"));
     let foreign = KeyedState::new(by_pairs.handle(), Database::default());

@@ -35,7 +35,7 @@ async fn watch_for_seconds(seconds: u32, fleet: &Fleet, limits: &[usize]) -> Vec
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_nobody_has_room_for_stays_unowned_without_churn_until_workers_return() {
+async fn partitions_beyond_all_limits_stay_unowned_without_churn_until_workers_return() {
     for by_load in [false, true] {
         let server = Server::new();
         let registry = server.link().with_views();
@@ -80,7 +80,7 @@ async fn a_new_worker_stands_by_only_while_the_others_have_room_for_everything()
 }
 
 #[tokio::test(start_paused = true)]
-async fn by_load_the_others_take_what_a_small_worker_has_no_room_for() {
+async fn load_balancing_gives_the_partitions_beyond_a_workers_limit_to_the_others() {
     let configs =
         vec![limited_by_load(2), limited_by_load(6), partitions(12).with_load_balancing()];
     let fleet = Fleet::start(Server::new().link().with_views(), configs).await;
@@ -131,7 +131,7 @@ async fn a_broken_worker_gets_no_hot_partition_in_exchange_while_the_others_are_
 }
 
 #[tokio::test(start_paused = true)]
-async fn tasks_that_clean_up_after_an_outage_count_too() {
+async fn tasks_that_clean_up_after_an_outage_count_toward_the_partition_limit() {
     let server = Server::new();
     let (own, other) = (server.link().with_views(), server.link().with_views());
     let start = |registry: &Link| {

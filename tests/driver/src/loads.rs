@@ -104,7 +104,7 @@ async fn duplicate_and_negative_keys_disturb_no_run() {
 }
 
 #[test]
-fn keys_keep_the_existing_mappings() {
+fn task_keys_map_to_the_same_partitions_as_in_the_config() {
     let (config, uuid) = (partitions(251), [7_u8; 16]);
     assert_eq!("grüße".to_owned().partition_among(251), config.partition_of("grüße"));
     assert_eq!(uuid.partition_among(251), config.partition_of(uuid));

@@ -51,14 +51,14 @@ async fn moves_within_seconds<O: Send + 'static, N: Send + 'static>(
 }
 
 #[tokio::test(start_paused = true)]
-async fn to_another_registry() {
+async fn a_group_moves_to_another_registry_and_rolls_back() {
     let (old, new) = (Server::new(), Server::new());
     let moved = || join(new.link().moved_from(old.link()), partitions(12));
     moves_within_seconds(2.0, || join(old.link(), partitions(12)), moved).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn through_one_shared_wrapper_that_does_not_forward_may_own() {
+async fn a_group_moves_through_a_shared_wrapper_that_does_not_forward_may_own() {
     let (old, new) = (Server::new(), Server::new());
     let wrapper = Link::to(Arc::new(new.link().moved_from(old.link())), Tokio::with_tokio_clock());
     moves_within_seconds(
@@ -70,7 +70,7 @@ async fn through_one_shared_wrapper_that_does_not_forward_may_own() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn from_two_places_at_once() {
+async fn a_group_moves_from_two_old_registries_at_once() {
     let [old, between, new] = [(); 3].map(|()| Server::new());
     let chained = || new.link().moved_from(old.link()).moved_from(between.link());
     moves_within_seconds(
@@ -90,7 +90,7 @@ async fn from_two_places_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn to_another_name_in_the_same_registry_and_to_partitions() {
+async fn a_group_moves_to_another_name_and_from_pairs_to_partitions_in_one_registry() {
     let server = Server::new();
     let renamed = || server.link().moved_from(server.link()).with_old_name("old").unwrap();
     moves_within_seconds(
@@ -102,7 +102,7 @@ async fn to_another_name_in_the_same_registry_and_to_partitions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_group_that_shares_by_pairs() {
+async fn a_group_with_pairs_moves_to_another_registry_and_rolls_back() {
     let (old, new) = (Server::new(), Server::new());
     let moved = || join(new.link().moved_from(old.link()), pairs("feeds"));
     moves_within_seconds(40.0, || join(old.link(), pairs("feeds")), moved).await;
@@ -148,7 +148,7 @@ async fn tokens_rise_through_a_rolling_move_even_to_a_slower_clock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_move_to_the_same_place_is_no_move() {
+async fn a_move_to_the_same_registry_and_name_is_a_no_op() {
     async fn shares<S: Send + 'static>(config: Config<S>) {
         let (server, ledger) = (Server::new(), Ledger::default());
         for worker in 1..=2 {

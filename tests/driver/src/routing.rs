@@ -286,7 +286,7 @@ async fn a_permit_keeps_its_token_when_the_task_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_outlasts_its_worker_by_the_delay() {
+async fn after_stop_resolves_one_delay_after_the_worker_has_stopped() {
     let (a, _) = Server::new().link().with_views().two_workers().await;
     let (held, signal) = (permit(&a, 1).await, spawn_boxed(a.after_stop(Duration::from_secs(5))));
     a.stop();
@@ -328,7 +328,7 @@ async fn a_driver_without_address_or_lookups_ends_with_its_worker() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn mistakes_get_typed_errors_and_work_goes_on() {
+async fn routing_mistakes_return_typed_errors_and_do_not_stop_the_work() {
     for address in ["", "a\nb", &"a".repeat(256)] {
         let error = partitions(4).with_address(address).unwrap_err().to_string();
         assert!(error.starts_with(&format!("address is {address:?}, must have 1 to 255 bytes")));
@@ -343,7 +343,7 @@ async fn mistakes_get_typed_errors_and_work_goes_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_status_follows_the_worker() {
+async fn the_status_tracks_a_worker_through_its_start_an_outage_and_recovery() {
     let link = Server::new().link();
     let (a, by_pairs) =
         (run_each(join(link.clone(), partitions(4))), join(link.clone(), pairs("other")));

@@ -75,7 +75,7 @@ async fn cut_off<F: Future<Output = ()> + Send + 'static>(
 }
 
 #[tokio::test(start_paused = true)]
-async fn join_in_the_work() {
+async fn joined_loops_do_not_overlap_the_next_owner() {
     cut_off(Rival::StandsBy, |p, ledger| async move {
         tokio::join!(idle(&p), jobs_of_seconds(19.0, &p, &ledger, 1));
     })
@@ -83,7 +83,7 @@ async fn join_in_the_work() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn join_in_a_task_with_its_own_clone() {
+async fn joined_loops_in_a_spawned_task_do_not_overlap_the_next_owner() {
     cut_off(Rival::StandsBy, |p, ledger| async move {
         let (mut tasks, own) = (JoinSet::new(), p.clone());
         tasks.spawn(
@@ -95,7 +95,7 @@ async fn join_in_a_task_with_its_own_clone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shared_handle_whose_second_task_first_asks_during_the_lapse() {
+async fn a_task_that_first_calls_live_on_a_shared_handle_in_a_lapse_causes_no_overlap() {
     cut_off(Rival::StandsBy, |p, ledger| async move {
         let (mut tasks, p) = (JoinSet::new(), Arc::new(p));
         let other = Arc::clone(&p);
@@ -113,7 +113,7 @@ async fn parent(p: Partition, ledger: Ledger) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_parent_that_only_awaits_its_task_survives() {
+async fn work_that_only_awaits_its_spawned_task_survives_an_outage() {
     assert_eq!(cut_off(Rival::Absent, parent).await.0, 1);
 }
 
@@ -157,7 +157,7 @@ async fn an_observer_does_not_stall_the_tasks_after_a_short_lapse() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_nested_move_whose_outer_step_is_no_move() {
+async fn a_nested_move_waits_for_the_old_group_even_if_its_outer_step_is_a_no_op() {
     let (old, new, ledger) = (Server::new(), Server::new(), Ledger::default());
     plain(join(old.link(), partitions(1)), 1, &ledger);
     pass(20.0).await;
@@ -170,7 +170,7 @@ async fn a_nested_move_whose_outer_step_is_no_move() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_intervals_wait_for_one_move() {
+async fn a_move_completes_although_the_waiting_workers_have_different_intervals() {
     let (old, new, ledger) = (Server::new(), Server::new(), Ledger::default());
     let mut stuck = vec![];
     for tenths in 0..10 {
@@ -262,7 +262,7 @@ fn every(seconds: u64) -> Config {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clock_step_and_a_newcomer_with_partitions() {
+async fn a_newcomer_with_another_interval_does_not_overlap_the_owner_after_a_clock_step() {
     let [old, new] = [30, 1].map(|seconds| every(seconds).with_partitions(1).unwrap());
     assert_eq!(overlap_after_a_clock_step(old, new).await, 0);
 }
@@ -270,7 +270,7 @@ async fn a_clock_step_and_a_newcomer_with_partitions() {
 /// The allocator gives the `live()` futures of both tasks the same address. The padding keeps other
 /// allocations out.
 #[tokio::test(start_paused = true)]
-async fn two_tasks_share_a_handle_and_box_each_call() {
+async fn two_tasks_that_box_each_live_call_on_a_shared_handle_cause_no_overlap() {
     async fn boxed_jobs_of_seconds(seconds: f64, p: Arc<Partition>, ledger: Option<Ledger>) {
         while Box::pin(async {
             let pad = [0_u8; 700];

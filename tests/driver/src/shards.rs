@@ -457,7 +457,7 @@ async fn a_cancelled_serve_leaves_no_state_and_restarts_with_backoff() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn wrong_calls_are_refused() {
+async fn shards_refuse_pairs_a_second_serve_and_another_workers_partition() {
     let of_pairs = join(Server::new().link(), pairs("other"));
     let foreign = Shards::new(of_pairs.handle());
     assert_eq!(foreign.local(&0).await.unwrap_err(), ShardError::Pairs);

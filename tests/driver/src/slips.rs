@@ -125,7 +125,7 @@ fn start(server: &Server, style: Loop) -> Handle {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_healthy_rollout_is_taken_for_no_slip_in_any_loop() {
+async fn a_healthy_rollout_logs_no_setup_mistake_in_any_loop() {
     for style in [Loop::Next, Loop::Run, Loop::RunEach, Loop::RunSingleton, Loop::RunTasks] {
         let log = Log::default();
         let _logging = set_default(log.clone());

@@ -82,7 +82,7 @@ async fn all_tasks_run_as_soon_as_the_rate_allows() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restarts_count_too() {
+async fn restarts_count_toward_the_start_rate() {
     let (backend, _) = start(7, Some(100)).await;
     backend.lock().unwrap().is_down = true;
     pass(60.0).await;

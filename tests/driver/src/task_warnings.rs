@@ -18,7 +18,7 @@ fn left_out(log: &Log, field: &str) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_small_service_sees_every_failure() {
+async fn every_task_failure_is_logged_in_a_small_service() {
     let log = Log::default();
     let _logging = tracing::subscriber::set_default(log.clone());
     let (service, _worker) = Service::start(Server::new().link(), &rows(150, "fails")).await;

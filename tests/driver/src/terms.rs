@@ -30,7 +30,7 @@ impl LeaseStore for Unreachable {
 }
 
 #[tokio::test]
-async fn a_registry_names_both_terms() {
+async fn a_request_with_other_terms_gets_an_error_that_names_both_terms() {
     let (config, request) = (partitions(4), request_on_longer_terms);
     let moved = Server::new().link().moved_from(Unreachable);
     for result in [
@@ -45,7 +45,7 @@ async fn a_registry_names_both_terms() {
 }
 
 #[test]
-fn a_call_has_the_terms_of_the_machine() {
+fn a_script_call_uses_the_terms_of_the_machine_not_of_the_group() {
     let longer = Config::new("feeds", LONGER).unwrap().with_partitions(4).unwrap();
     let request = request_on_longer_terms();
     assert_eq!(Call::lease(partitions(4).group(), &request), Call::lease(longer.group(), &request));
@@ -53,7 +53,7 @@ fn a_call_has_the_terms_of_the_machine() {
 
 /// A reply names its interval's number, which depends on the interval's length.
 #[tokio::test]
-async fn a_machine_with_pairs_rejects_the_reply() {
+async fn a_machine_with_pairs_rejects_a_reply_for_another_interval_length() {
     let config = pairs("feeds");
     let request = n_and_i::Request::new(config.group(), Stamp::from_u128(1), None);
     let reply = Server::new().link().register(request).await.unwrap().reply;

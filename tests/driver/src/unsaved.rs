@@ -194,7 +194,7 @@ async fn the_status_and_the_log_say_that_moves_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn partitions_whose_saves_work_move_instead() {
+async fn a_rebalance_moves_only_the_partitions_whose_saves_succeed() {
     for (broken, kept) in [(0..4, 0..4), (4..8, 4..8), (1..7, 1..7)] {
         let mut service = Service::start(partitions(PARTITIONS)).await;
         service.database.lock().broken = broken.collect();

@@ -50,12 +50,12 @@ async fn check(name: &str, change: impl AsyncFn(&Service)) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_is_added() {
+async fn a_join_delays_requests_by_at_most_50_ms() {
     check("added", async |service| service.start()).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_is_replaced() {
+async fn replacing_a_worker_delays_requests_by_at_most_50_ms() {
     check("replaced", async |service| {
         service.start();
         pass(2.0).await;
@@ -65,22 +65,22 @@ async fn a_worker_is_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_drains_itself() {
+async fn a_worker_that_drains_itself_delays_requests_by_at_most_50_ms() {
     check("drained", async |service| service.worker(0).drain().unwrap()).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_is_drained_by_a_command() {
+async fn a_drain_command_delays_requests_by_at_most_50_ms() {
     check("drained by a command", Service::command_drain).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_stops() {
+async fn a_stop_delays_requests_by_at_most_50_ms() {
     check("stopped", async |service| service.worker(0).stop()).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_that_renews_while_another_one_plans_is_in_time() {
+async fn a_slow_plan_write_during_a_drain_delays_requests_by_at_most_50_ms() {
     for phase in 0..6 {
         let store = Store::with_slow_proposals(Duration::from_millis(120));
         let workers = 5;
@@ -172,7 +172,7 @@ fn gateway(store: &Store) -> Gateway {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crash_is_no_reason_to_poll_eagerly() {
+async fn a_crash_does_not_trigger_eager_polling() {
     let store = Store::new();
     let workers = start_many(&store, &by_count(), 5);
     pass(30.0).await;

@@ -27,7 +27,7 @@ fn a_group_survives_a_killed_server() {
 }
 
 #[test]
-fn a_blip_costs_nothing() {
+fn the_first_retry_after_a_transient_redis_fault_succeeds_and_counts_once() {
     async_std::task::block_on(check_blips_cost_nothing(async |port| {
         RedisRegistry::connect(format!("redis://127.0.0.1:{port}")).await.unwrap()
     }));

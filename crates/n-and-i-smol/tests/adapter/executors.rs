@@ -46,7 +46,7 @@ fn hundreds_of_workers_share_one_thread() {
 }
 
 #[test]
-fn an_executor_that_is_dropped_ends_the_stream_in_order() {
+fn dropping_the_executor_ends_the_lease_and_the_stream_cleanly() {
     for owning in [true, false] {
         let executor = Executor::new();
         let mut peers = discover_on(&executor, MemoryRegistry::new(), config());
@@ -65,7 +65,7 @@ fn an_executor_that_is_dropped_ends_the_stream_in_order() {
 }
 
 #[test]
-fn an_executor_that_nobody_runs_loses_the_lease_on_time_and_goes_on_when_run_again() {
+fn a_worker_on_a_stalled_executor_loses_its_lease_and_recovers_when_the_executor_runs() {
     let executor = Executor::new();
     let mut peers = discover_on(&executor, MemoryRegistry::new(), config());
     let held = block_on(executor.run(lease(&mut peers)));
@@ -89,7 +89,7 @@ fn a_local_executor_runs_the_driver_that_it_is_given() {
 }
 
 #[test]
-fn an_executor_that_borrows_is_good_enough() {
+fn a_worker_runs_on_an_executor_with_borrowing_tasks() {
     let registry = MemoryRegistry::new();
     let workers = 2;
     let executor = Executor::new();
@@ -99,7 +99,7 @@ fn an_executor_that_borrows_is_good_enough() {
 }
 
 #[test]
-fn a_consumer_that_blocks_its_thread_does_not_matter_to_others_on_the_executor() {
+fn a_consumer_that_blocks_its_thread_does_not_stall_other_workers_on_the_executor() {
     let pool = Pool::start(2);
     let (registry, config) = (MemoryRegistry::new(), config());
     let mut members = Members::new();

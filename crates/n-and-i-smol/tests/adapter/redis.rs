@@ -67,7 +67,7 @@ fn workers_on_smol_and_on_tokio_are_one_group_and_may_share_a_registry() {
 }
 
 #[test]
-fn a_blip_costs_nothing() {
+fn the_first_retry_after_a_transient_redis_fault_succeeds_and_counts_once() {
     smol::block_on(check_blips_cost_nothing(async |port| {
         RedisRegistry::from_client(redis::Client::open(("127.0.0.1", port)).unwrap())
     }));

@@ -37,7 +37,7 @@ fn a_signal_stops_the_worker() {
 }
 
 #[test]
-fn the_stream_is_a_stream() {
+fn peers_works_with_stream_combinators() {
     let peers = discover(MemoryRegistry::new(), config());
     let lease = smol::block_on(peers.filter_map(|change| change.lease()).next());
     assert!(lease.is_some());

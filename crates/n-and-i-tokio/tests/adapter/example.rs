@@ -9,7 +9,7 @@ use n_and_i_test_support::{eventually, example};
 
 #[test]
 #[ignore = "long run in real time"]
-fn three_workers_come_to_share_all_tasks() {
+fn the_in_memory_example_shares_all_tasks_among_three_workers() {
     let program = Command::new(example("in-memory")).stdout(Stdio::piped()).spawn();
     let mut program = program.unwrap();
     let output = BufReader::new(program.stdout.take().unwrap());

@@ -96,7 +96,7 @@ async fn a_loop_can_be_spawned_from_within_a_block() {
 }
 
 #[tokio::test]
-async fn a_panic_in_a_task_of_its_own_is_told_like_any_other() {
+async fn a_spawned_partition_task_restarts_after_a_panic_while_the_other_keeps_running() {
     let (running, panics) = (Running::default(), Running::default());
     let peers = peers(&MemoryRegistry::new(), 2);
     let (handle, good, bad) = (peers.handle(), running.clone(), panics.clone());

@@ -31,7 +31,7 @@ fn config() -> Config {
 }
 
 #[test]
-fn outside_a_runtime_is_an_error_that_says_what_to_do() {
+fn discover_outside_a_runtime_returns_an_error_that_names_the_fix() {
     let error = discover(MemoryRegistry::new(), config()).unwrap_err();
     assert_eq!(error, NoRuntime);
     assert!(error.to_string().contains("Runtime::enter"), "{error}");
@@ -39,7 +39,7 @@ fn outside_a_runtime_is_an_error_that_says_what_to_do() {
 
 #[test]
 #[should_panic(expected = "time")]
-fn without_a_time_driver_the_caller_is_told() {
+fn discover_panics_without_a_time_driver() {
     let runtime = Builder::new_current_thread().build().unwrap();
     runtime.block_on(async { drop(discover(MemoryRegistry::new(), config())) });
 }
@@ -57,7 +57,7 @@ async fn a_worker_is_one_task() {
 }
 
 #[test]
-fn a_runtime_that_shuts_down_ends_the_stream_in_order() {
+fn a_runtime_shutdown_ends_the_lease_and_the_stream_cleanly() {
     for owning in [true, false] {
         let runtime = Builder::new_current_thread().enable_time().build().unwrap();
         let (mut peers, lease) = runtime.block_on(async {
@@ -101,7 +101,7 @@ fn a_loop_outside_the_runtime_stops_cleanly_if_the_user_has_spawned_the_driver()
 }
 
 #[test]
-fn the_stream_is_a_stream() {
+fn peers_works_with_stream_combinators() {
     use futures_lite::StreamExt;
     // Use one thread, so that the worker joins only after the first check.
     let runtime = Builder::new_current_thread().enable_time().build().unwrap();
@@ -114,7 +114,7 @@ fn the_stream_is_a_stream() {
 }
 
 #[test]
-fn a_signal_that_stops_the_worker_when_dropped_is_no_deadlock() {
+fn a_signal_that_stops_the_worker_when_dropped_does_not_deadlock() {
     struct StopsWhenDropped(Handle);
     impl Drop for StopsWhenDropped {
         fn drop(&mut self) {

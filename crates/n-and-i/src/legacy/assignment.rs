@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_are_even_and_only_what_a_newcomer_needs_moves() {
+    fn shares_are_even_and_a_join_moves_partitions_only_to_the_newcomer() {
         for count in [1, 7, 64, 256, 1_000] {
             let mut before = table(1, count);
             for workers in 2..=40 {

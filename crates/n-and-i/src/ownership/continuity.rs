@@ -211,14 +211,14 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_that_a_delayed_request_could_repeat_is_no_proof() {
+    fn a_revision_that_a_delayed_request_could_repeat_does_not_prove_continuity() {
         // Request 2 may arrive after an eviction, and start a record that reaches revision 4.
         let answers = [(1, new_era(1, true)), (3, renewed(4)), (20, renewed(4))];
         assert_eq!(owned_since(&answers), at(20));
     }
 
     #[test]
-    fn a_live_lease_carries_its_partitions_across_a_break() {
+    fn partitions_under_a_live_lease_stay_continuously_owned_when_the_revision_changes() {
         let mut continuity = Continuity::default();
         continuity.handle_answer(at(1), 1, &new_era(1, true), &[]);
         continuity.handle_answer(at(2), 2, &renewed(3), &[]);

@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn while_a_group_changes_only_what_both_pairs_give_is_owned() {
+    fn a_rebalancing_worker_owns_only_the_tasks_of_both_its_pairs() {
         let pair = |i, n| Pair::new(i, n).unwrap();
         let changing = Share::new(pair(0, 3), pair(0, 2));
         assert_eq!(
@@ -153,7 +153,7 @@ mod tests {
 
     /// The expected owners follow SQL, where `SELECT -6 % 3, -5 % 3` gives 0 and -2.
     #[test]
-    fn negative_numbers_belong_to_who_selects_them() {
+    fn negative_ids_belong_to_the_worker_that_selects_them_with_sql_modulo() {
         let owners = |id| {
             let pairs = (0..3).map(|i| Pair::new(i, 3).unwrap());
             let tasks = pairs.map(|pair| Tasks::from_share(Share::new(pair, pair), None).unwrap());

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn another_server_is_recognized() {
+    fn readonly_and_noauth_errors_indicate_a_different_server() {
         for message in [
             "READONLY You can't write against a read only replica.",
             "ERR Error running script (call to f_1): @user_script:9: -READONLY You can't write",

@@ -14,7 +14,7 @@ use n_and_i_test_support::manual::{
 };
 
 #[test]
-fn changes_say_what_they_are_about() {
+fn a_change_reports_its_reason_lease_and_drain_window() {
     let (time, registry, mut driver, mut peers) = start();
     driver.run(INTERVAL / 2);
     let starting = change(&mut peers);
@@ -46,7 +46,7 @@ fn changes_say_what_they_are_about() {
 }
 
 #[test]
-fn the_stream_has_ended_once_it_said_so() {
+fn the_stream_is_terminated_only_after_it_has_returned_none() {
     let (_time, _registry, mut driver, mut peers) = start();
     assert!(!driver.poll());
     assert!(!peers.is_terminated());
@@ -60,7 +60,7 @@ fn the_stream_has_ended_once_it_said_so() {
 }
 
 #[test]
-fn what_is_unread_can_be_seen_for_debugging() {
+fn the_debug_output_of_peers_shows_the_unread_change() {
     let (_time, _registry, mut driver, peers) = start();
     assert!(format!("{peers:?}").contains("unread: None"), "{peers:?}");
     assert!(!driver.poll());
@@ -71,7 +71,7 @@ fn what_is_unread_can_be_seen_for_debugging() {
 }
 
 #[test]
-fn a_lease_that_is_given_up_early_is_dead_with_the_change() {
+fn a_rebalance_ends_the_lease_early_even_before_the_change_is_read() {
     let (time, registry, mut driver, mut peers) = start();
     driver.run(INTERVAL * 5 / 2);
     let lease = change(&mut peers).lease().unwrap();
@@ -86,7 +86,7 @@ fn a_lease_that_is_given_up_early_is_dead_with_the_change() {
 
 /// The driver reads its clock and is stopped before it renews the lease by that reading.
 #[test]
-fn a_lease_that_was_seen_to_end_is_followed_by_one_that_loses_nothing() {
+fn a_late_renewal_of_a_lease_seen_as_expired_gives_a_new_lease_without_a_drain() {
     let (time, registry, mut driver, mut peers) = start();
     driver.run(INTERVAL * 5 / 2);
     let before = change(&mut peers).lease().unwrap();
@@ -123,7 +123,7 @@ fn a_lease_lives_until_the_driver_stops_but_not_longer_than_the_stream() {
 }
 
 #[test]
-fn the_drain_deadline_is_that_of_the_lease_that_was_read_last() {
+fn the_drain_deadline_comes_from_the_last_lease_that_was_read() {
     let (time, registry, mut driver, mut peers) = start();
     driver.run(INTERVAL * 5 / 2);
     assert!(change(&mut peers).lease().is_some());
@@ -140,7 +140,7 @@ fn the_drain_deadline_is_that_of_the_lease_that_was_read_last() {
 }
 
 #[test]
-fn nothing_is_to_be_drained_of_a_lease_that_nobody_read() {
+fn an_unread_lease_expires_without_a_drain_window() {
     let (_time, registry, mut driver, mut peers) = start();
     driver.run(2 * INTERVAL + INTERVAL / 2);
     registry.plan([Fault::Hang]);
@@ -230,7 +230,7 @@ fn the_driver_is_woken_whichever_way_it_is_asked_to_stop() {
 }
 
 #[test]
-fn who_polled_last_is_woken() {
+fn only_the_waker_of_the_latest_poll_is_woken() {
     let woken = [Arc::new(Woken::default()), Arc::new(Woken::default())];
     let wakers = woken.each_ref().map(|woken| Waker::from(Arc::clone(woken)));
     let times = || woken.each_ref().map(|woken| woken.times());
@@ -249,7 +249,7 @@ fn who_polled_last_is_woken() {
 }
 
 #[test]
-fn no_signal_outlives_the_driver() {
+fn a_shutdown_signal_is_dropped_with_the_driver() {
     let token = Arc::new(());
     let signal = || {
         let held = Arc::clone(&token);

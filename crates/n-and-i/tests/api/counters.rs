@@ -61,7 +61,7 @@ fn value(store: &mut Store, Interval(interval): Interval, at: u64) -> Option<u32
 }
 
 #[test]
-fn another_server_carries_no_stamp_on() {
+fn a_promoted_server_does_not_report_the_previous_servers_stamp() {
     let mut store = empty();
     register(&mut store, 1000);
     let mut promoted = store.clone();
@@ -74,7 +74,7 @@ fn another_server_carries_no_stamp_on() {
 }
 
 #[test]
-fn neither_an_older_stamp_nor_that_of_a_count_that_shrank_is_carried_on() {
+fn the_previous_stamp_is_omitted_if_it_is_outdated_or_its_counter_was_recreated() {
     let mut store = empty();
     register(&mut store, 1000);
     // In the interval between, all registered by the counters alone.
@@ -90,7 +90,7 @@ fn neither_an_older_stamp_nor_that_of_a_count_that_shrank_is_carried_on() {
 }
 
 #[test]
-fn a_counter_that_was_lost_restarts_and_takes_no_other_with_it() {
+fn a_lost_counter_restarts_without_affecting_other_counters() {
     let mut store = empty();
     register(&mut store, 1000);
     register(&mut store, 1010);
@@ -105,7 +105,7 @@ fn a_counter_that_was_lost_restarts_and_takes_no_other_with_it() {
 }
 
 #[test]
-fn without_the_guard_counts_go_on_and_stamps_do_not() {
+fn losing_the_guard_key_keeps_the_counts_but_resets_the_stamps() {
     let mut store = empty();
     register(&mut store, 1000);
     store.lose_guard();
@@ -117,7 +117,7 @@ fn without_the_guard_counts_go_on_and_stamps_do_not() {
 }
 
 #[test]
-fn nothing_outlives_a_clear() {
+fn clear_empties_the_store() {
     let mut store = empty();
     register(&mut store, 1000);
     assert_ne!(store, empty());
@@ -126,7 +126,7 @@ fn nothing_outlives_a_clear() {
 }
 
 #[test]
-fn a_registration_keeps_a_counter_that_others_made_and_no_other() {
+fn a_registration_extends_the_expiry_of_only_the_current_counter() {
     let mut store = empty();
     increment_without_expire(&mut store, 999);
     increment_without_expire(&mut store, 1000);
@@ -138,7 +138,7 @@ fn a_registration_keeps_a_counter_that_others_made_and_no_other() {
 }
 
 #[test]
-fn who_counts_alone_may_keep_the_counter_longer() {
+fn a_plain_increment_extends_a_counters_expiry_only_on_request() {
     let mut store = empty();
     for (at, expire, kept_until) in [(1000, false, 1030), (1004, false, 1030), (1008, true, 1038)] {
         increment(&mut store, at, expire);
@@ -148,7 +148,7 @@ fn who_counts_alone_may_keep_the_counter_longer() {
 }
 
 #[test]
-fn counting_removes_only_what_has_expired() {
+fn an_increment_removes_only_expired_counters() {
     let mut store = empty();
     increment_without_expire(&mut store, 1000);
     increment_without_expire(&mut store, 1030);
@@ -159,7 +159,7 @@ fn counting_removes_only_what_has_expired() {
 }
 
 #[test]
-fn a_group_is_expired_once_its_last_key_is() {
+fn a_group_expires_with_its_last_key() {
     let just_after = |at: u64| ServerTime::from_micros(at * 1_000_000 + 1);
     assert!(empty().is_expired(seconds(0)));
 

@@ -11,7 +11,7 @@ fn at_second(seconds: f64) -> Instant {
 }
 
 #[test]
-fn two_timers_per_interval_are_enough_and_none_wakes_in_vain() {
+fn the_driver_starts_at_most_two_timers_per_request_and_has_no_spurious_wake_ups() {
     // Answered at once; later, which wakes it too; or even after the lease ended, which does too.
     for (delay, wake_ups) in [(Duration::ZERO, 1), (INTERVAL / 25, 2), (INTERVAL / 10, 3)] {
         let (time, registry, mut driver, _peers) = start();
@@ -39,7 +39,7 @@ fn a_timer_that_ends_at_the_deadline_is_kept() {
 }
 
 #[test]
-fn after_a_suspend_no_deadline_waits_for_the_timer_that_slept_too() {
+fn deadlines_after_a_suspend_do_not_wait_for_the_stale_timer() {
     let (time, registry, mut driver, _peers) = start();
     registry.plan([Fault::Delay(INTERVAL / 10), Fault::Refuse]);
     driver.run(INTERVAL / 20);
@@ -51,7 +51,7 @@ fn after_a_suspend_no_deadline_waits_for_the_timer_that_slept_too() {
 }
 
 #[test]
-fn a_refusal_brings_the_deadline_forward() {
+fn a_refused_request_is_retried_before_its_timeout_would_have_fired() {
     let (_time, registry, mut driver, _peers) = start();
     registry.plan([Fault::RefuseLate(INTERVAL / 10)]);
     driver.run(INTERVAL / 2);
@@ -68,7 +68,7 @@ fn a_timer_that_wakes_early_is_restarted() {
 }
 
 #[test]
-fn every_request_has_a_stamp_of_its_own_and_the_time_when_it_is_given_up() {
+fn each_request_has_a_unique_stamp_and_a_deadline_once_the_server_time_is_known() {
     let (_time, registry, mut driver, _peers) = start();
     let start = registry.server().time().as_micros();
     driver.run(3 * INTERVAL);

@@ -31,7 +31,7 @@ fn logging() -> (Log, DefaultGuard) {
 }
 
 #[test]
-fn the_way_to_a_lease_and_to_the_end_is_logged_in_order() {
+fn a_workers_start_lease_and_stop_are_logged_in_order() {
     let (log, _logging) = logging();
     let (_time, _registry, mut driver, mut peers) = start();
     assert_eq!(log.take_lines(), [""; 0], "before it is polled");
@@ -75,7 +75,7 @@ fn the_way_to_a_lease_and_to_the_end_is_logged_in_order() {
 }
 
 #[test]
-fn a_newcomer_is_seen_as_a_pair_that_disagrees() {
+fn a_join_is_logged_as_a_disagreeing_pair() {
     let (log, _logging) = logging();
     let (_time, registry, mut driver, _peers) = start();
     driver.run(LEASED);
@@ -135,7 +135,7 @@ fn work_that_is_dropped_is_reported() {
 }
 
 #[test]
-fn a_registration_that_hangs_is_reported_and_so_is_the_lease_that_it_costs() {
+fn a_hung_registration_and_the_resulting_lease_expiry_are_logged() {
     let (log, _logging) = logging();
     let (_time, registry, mut driver, _peers) = start();
     driver.run(LEASED);
@@ -224,7 +224,7 @@ fn a_failure_is_reported_with_all_its_causes_but_none_twice() {
 }
 
 #[test]
-fn an_answer_that_makes_no_sense_is_a_failure() {
+fn an_invalid_reply_is_logged_as_a_failed_registration() {
     let (log, _logging) = logging();
     let (_time, registry, mut driver, _peers) = start();
     registry.plan([Fault::WrongInterval]);
@@ -239,7 +239,7 @@ fn an_answer_that_makes_no_sense_is_a_failure() {
 }
 
 #[test]
-fn a_clock_that_steps_is_reported_with_the_distance() {
+fn a_clock_step_is_logged_with_its_size() {
     let (log, _logging) = logging();
     let (_time, registry, mut driver, _peers) = start();
     driver.run(LEASED);
@@ -259,7 +259,7 @@ fn a_clock_that_steps_is_reported_with_the_distance() {
 }
 
 #[test]
-fn an_answer_that_comes_too_late_is_not_what_the_failure_is_put_down_to() {
+fn an_answer_after_the_timeout_is_logged_as_a_timeout() {
     let (log, _logging) = logging();
     let (time, registry, mut driver, _peers) = start();
     registry.plan([Fault::RefuseLate(INTERVAL / 10), Fault::Hang]);
@@ -338,7 +338,7 @@ fn a_hand_off_that_is_cancelled_is_not_logged() {
 }
 
 #[test]
-fn a_registry_that_panics_is_an_error_and_ends_the_stream() {
+fn a_registry_panic_is_logged_as_an_error_and_ends_the_stream() {
     let (log, _logging) = logging();
     let (_time, registry, mut driver, mut peers) = start();
     registry.plan([Fault::Panic]);
@@ -349,7 +349,7 @@ fn a_registry_that_panics_is_an_error_and_ends_the_stream() {
 }
 
 #[test]
-fn so_is_a_registry_that_panics_at_the_end_of_a_hand_off() {
+fn a_registry_panic_in_a_hand_off_is_logged() {
     let (log, _logging) = logging();
     let (_time, registry, mut driver, mut peers) = start();
     driver.run(LEASED);
@@ -362,7 +362,7 @@ fn so_is_a_registry_that_panics_at_the_end_of_a_hand_off() {
 }
 
 #[test]
-fn so_is_a_runtime_that_panics_before_the_driver_first_waits() {
+fn a_runtime_panic_in_the_drivers_first_poll_is_logged() {
     struct Broken;
     impl Runtime for Broken {
         fn now(&self) -> Instant {
@@ -378,7 +378,7 @@ fn so_is_a_runtime_that_panics_before_the_driver_first_waits() {
 }
 
 #[test]
-fn a_driver_that_is_dropped_by_a_panic_elsewhere_has_not_panicked() {
+fn a_driver_dropped_by_an_unrelated_panic_logs_a_normal_stop() {
     let (log, _logging) = logging();
     let stopped = "INFO discover stopped group=virtual reason=stopped".to_owned();
     for does in ["nothing", "wait", "leave its place"] {
@@ -406,7 +406,7 @@ fn a_driver_that_is_dropped_by_a_panic_elsewhere_has_not_panicked() {
 }
 
 #[test]
-fn a_driver_that_was_never_polled_did_not_start_and_does_not_stop() {
+fn a_driver_that_was_never_polled_logs_nothing() {
     let (log, _logging) = logging();
     let (_time, _registry, driver, mut peers) = start();
     drop(driver);

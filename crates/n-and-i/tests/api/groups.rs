@@ -47,7 +47,7 @@ fn served<S: Debug>(config: Config<S>, owns: impl Fn(&Lease<S>, i32) -> bool) ->
 }
 
 #[test]
-fn each_task_has_one_owner_in_both_ways_to_share() {
+fn each_task_has_one_owner_with_pairs_and_with_partitions() {
     let pairs = served(config(), Lease::owns);
     let partitions = config().with_partitions(12).unwrap();
     let partitions = served(partitions, Lease::owns_partition);
@@ -103,7 +103,7 @@ fn lose_third(group: &mut Workers<Partitions>, in_order: bool) {
 }
 
 #[test]
-fn only_the_last_worker_moves_when_one_goes() {
+fn only_the_last_worker_changes_its_index_when_a_worker_leaves() {
     for in_order in [true, false] {
         let mut group = settled(6);
         lose_third(&mut group, in_order);
@@ -117,7 +117,7 @@ fn only_the_last_worker_moves_when_one_goes() {
 }
 
 #[test]
-fn a_newcomer_takes_over_from_who_leaves_and_nobody_else_notices() {
+fn a_newcomer_replaces_a_leaving_worker_without_disturbing_the_others() {
     // Before any of them has registered in the interval, among them, and after all.
     for tenth in 0..10 {
         let mut group = settled(5);
@@ -132,7 +132,7 @@ fn a_newcomer_takes_over_from_who_leaves_and_nobody_else_notices() {
 }
 
 #[test]
-fn twenty_that_join_at_once_settle_within_four_intervals() {
+fn twenty_workers_that_join_at_once_settle_within_four_intervals() {
     let mut group = settled(5);
     (0..20).for_each(|_| group.join());
     let mut expected: Vec<_> = (0..25).map(|i| vec![part(i, 25)]).collect();
@@ -148,7 +148,7 @@ fn twenty_that_join_at_once_settle_within_four_intervals() {
 }
 
 #[test]
-fn who_finds_no_partition_is_told_so_once() {
+fn a_worker_without_a_partition_is_notified_once() {
     let mut group = Workers::legacy(config().with_partitions(2).unwrap());
     (0..3).for_each(|_| group.join());
     let starting = "idle (starting)";
@@ -160,7 +160,7 @@ fn who_finds_no_partition_is_told_so_once() {
 }
 
 #[test]
-fn who_comes_with_other_terms_is_refused_and_told_both() {
+fn a_worker_with_other_terms_is_refused_with_an_error_that_names_both_terms() {
     let slower = Config::new("virtual", 2 * INTERVAL).unwrap().with_prefix("p:").unwrap();
     let (pairs, four, five) = (config(), partitioned(), config().with_partitions(5).unwrap());
     let groups = [pairs.group(), four.group(), five.group(), slower.group()].map(Group::clone);
@@ -184,7 +184,7 @@ fn who_comes_with_other_terms_is_refused_and_told_both() {
 }
 
 #[test]
-fn who_is_refused_disturbs_nobody_and_takes_over_in_the_end() {
+fn a_refused_worker_disturbs_nobody_and_takes_over_once_the_group_expires() {
     fn check<A: Debug, B: Debug>(first: Config<A>, second: Config<B>) {
         let mut group = Workers::new(first);
         group.join();
@@ -212,7 +212,7 @@ fn who_is_refused_disturbs_nobody_and_takes_over_in_the_end() {
 }
 
 #[test]
-fn why_a_worker_cannot_register_can_be_asked_for() {
+fn last_error_reports_why_a_worker_cannot_register() {
     let (_time, registry, mut driver, peers) = start_with(partitioned());
     let handle = peers.handle();
     let error = || handle.last_error().map(|error| error.to_string());
@@ -232,7 +232,7 @@ fn why_a_worker_cannot_register_can_be_asked_for() {
 }
 
 #[test]
-fn what_may_have_been_counted_is_asked_for_again_at_once_in_a_partitioned_group() {
+fn a_lost_reply_is_retried_within_the_lease_with_partitions_but_not_with_pairs() {
     fn lose_an_answer<S: Debug>(config: Config<S>) -> (usize, bool, bool) {
         let (_time, registry, mut driver, mut peers) = start_with(config);
         driver.run(INTERVAL * 5 / 2);
@@ -264,7 +264,7 @@ fn a_registry_and_a_runtime_can_be_shared_by_an_arc() {
 }
 
 #[test]
-fn a_worker_does_not_wait_for_long_until_its_place_is_left() {
+fn a_hung_leave_request_delays_the_stop_by_at_most_the_gap() {
     let (time, registry, mut driver, mut peers) = start_with(partitioned());
     driver.run(INTERVAL * 5 / 2);
     assert!(change(&mut peers).lease().is_some());

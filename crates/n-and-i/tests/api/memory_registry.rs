@@ -44,7 +44,7 @@ fn replies<const N: usize>(times: [u64; N]) -> [Reply; N] {
 }
 
 #[test]
-fn counts_per_interval_and_carries_the_closing_count() {
+fn the_registry_counts_per_interval_and_reports_the_previous_intervals_count() {
     let [first, second, next, later] = replies([1001, 1009, 1010, 1019]);
     assert_eq!((first.interval, first.index, first.replicas), (100, 0, None));
     assert_eq!((first.at.as_micros(), first.previous_stamp), (1_001_000_000, None));
@@ -57,7 +57,7 @@ fn counts_per_interval_and_carries_the_closing_count() {
 }
 
 #[test]
-fn an_interval_without_registrations_breaks_the_chain() {
+fn no_previous_count_is_reported_after_an_interval_without_registrations() {
     let [_, after] = replies([1000, 1020]);
     assert_eq!((after.interval, after.replicas, after.previous_stamp), (102, None, None));
 }

@@ -99,7 +99,7 @@ fn the_stream_ends_if_the_log_panics_at_the_stop() {
 }
 
 #[test]
-fn the_delay_after_a_stop_counts_from_a_panic_too() {
+fn the_after_stop_delay_also_starts_at_a_driver_panic() {
     let (time, registry, mut driver, peers) = start();
     time.advance(10 * INTERVAL);
     registry.plan([Fault::Panic]);

@@ -35,7 +35,7 @@ fn is_ready<F: Future>(future: &mut Pin<impl DerefMut<Target = F>>) -> bool {
 }
 
 #[test]
-fn what_a_newcomer_needs_is_lost_and_the_rest_goes_on() {
+fn a_join_takes_only_the_newcomers_partitions_and_the_rest_stay_leased() {
     let (time, registry, mut driver, mut peers, whole) = alone();
     joined(&registry, &mut driver, &[1]);
     let change = change(&mut peers);
@@ -59,7 +59,7 @@ fn what_a_newcomer_needs_is_lost_and_the_rest_goes_on() {
 }
 
 #[test]
-fn nothing_is_told_while_the_partitions_stay_the_same() {
+fn no_change_is_emitted_while_the_partitions_stay_the_same() {
     let (_time, registry, mut driver, mut peers, _) = alone();
     joined(&registry, &mut driver, &[1]);
     let lease = change(&mut peers).lease().unwrap();
@@ -69,7 +69,7 @@ fn nothing_is_told_while_the_partitions_stay_the_same() {
 }
 
 #[test]
-fn who_comes_to_own_more_loses_nothing() {
+fn gaining_partitions_replaces_the_lease_without_a_drain() {
     let (_time, registry, mut driver, mut peers, _) = alone();
     joined(&registry, &mut driver, &[2]);
     let less = change(&mut peers).lease().unwrap();
@@ -97,7 +97,7 @@ fn who_comes_to_own_more_loses_nothing() {
 }
 
 #[test]
-fn of_changes_that_were_not_read_the_first_loss_of_what_was_counts() {
+fn merged_changes_keep_the_first_drain_deadline() {
     for (is_read, drained) in [(true, Some(DRAINED)), (false, None)] {
         let (_time, registry, mut driver, mut peers) = start_with(partitioned());
         driver.run(INTERVAL * 5 / 2);
@@ -111,7 +111,7 @@ fn of_changes_that_were_not_read_the_first_loss_of_what_was_counts() {
 }
 
 #[test]
-fn whoever_waits_for_the_end_of_a_lease_is_told_of_each_kind() {
+fn lease_waiters_finish_on_a_rebalance_an_expiry_or_a_drop_but_not_on_a_renewal() {
     type Happens<'a> = &'a dyn Fn(&Link, &mut Driver);
     let cases: [(&str, Happens<'_>); 3] = [
         ("rebalancing", &|registry, driver| joined(registry, driver, &[1])),
@@ -136,7 +136,7 @@ fn whoever_waits_for_the_end_of_a_lease_is_told_of_each_kind() {
 }
 
 #[test]
-fn a_pause_is_over_after_its_time_if_the_lease_is_not() {
+fn a_pause_lasts_its_full_duration_while_the_lease_is_live() {
     let (_time, _registry, mut driver, _peers, lease) = alone();
     let mut pause = pin!(lease.pause(2 * INTERVAL));
     assert!(!is_ready(&mut pause));
@@ -147,7 +147,7 @@ fn a_pause_is_over_after_its_time_if_the_lease_is_not() {
 }
 
 #[test]
-fn a_window_can_be_waited_for_by_the_clock_that_counts() {
+fn waiting_for_a_drain_window_to_close_counts_suspended_time() {
     let (time, registry, mut driver, mut peers, _) = alone();
     joined(&registry, &mut driver, &[1]);
     let change = change(&mut peers);

@@ -63,7 +63,7 @@ fn indices_are_kept_in_whatever_order_workers_register() {
 }
 
 #[test]
-fn who_asks_again_gets_the_same_answer_and_is_not_counted_again() {
+fn a_repeated_registration_gets_the_same_reply_and_is_counted_once() {
     let mut group = Group::new();
     let first = group.register(1);
     let mut again = group.register(1);
@@ -80,7 +80,7 @@ fn who_asks_again_gets_the_same_answer_and_is_not_counted_again() {
 }
 
 #[test]
-fn a_newcomer_appends_and_who_leaves_is_followed_by_the_last_alone() {
+fn a_newcomer_gets_the_next_index_and_only_the_last_worker_fills_a_freed_index() {
     let mut group = Group::new();
     group.interval(&[1, 2, 3, 4]);
     assert_eq!(group.interval(&[5, 1, 2, 3, 4]), [(1, 0), (2, 1), (3, 2), (4, 3), (5, 4)]);
@@ -92,7 +92,7 @@ fn a_newcomer_appends_and_who_leaves_is_followed_by_the_last_alone() {
 }
 
 #[test]
-fn what_may_be_lost_is_not_rested_on() {
+fn no_previous_stamp_is_reported_after_a_failover_an_empty_interval_or_a_clock_step() {
     let mut group = Group::new();
     group.interval(&[1, 2]);
     group.server = 2;
@@ -110,7 +110,7 @@ fn what_may_be_lost_is_not_rested_on() {
 }
 
 #[test]
-fn what_is_kept_is_bounded_by_the_workers_of_three_intervals() {
+fn the_store_keeps_at_most_three_intervals_of_workers() {
     let mut group = Group::new();
     let crowd: Vec<u128> = (0..500).collect();
     for round in 0..40_u128 {
@@ -128,7 +128,7 @@ fn what_is_kept_is_bounded_by_the_workers_of_three_intervals() {
 }
 
 #[test]
-fn requests_are_refused_as_by_the_script() {
+fn late_and_mismatched_requests_are_refused_as_in_the_redis_script() {
     let mut group = Group::new();
     group.register(1);
     let (at, id, stamp) =

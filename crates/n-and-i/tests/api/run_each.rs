@@ -110,7 +110,7 @@ async fn stay(_: Time, partition: Partition) -> Outcome {
 }
 
 #[test]
-fn who_joins_gets_partitions_one_by_one_and_only_their_work_ends() {
+fn a_newcomer_gets_partitions_one_by_one_and_only_their_work_ends() {
     let mut group = Group::settled(
         Size { workers: 2, partitions: 12 },
         async |time: Time, partition: Partition| {
@@ -141,7 +141,7 @@ fn who_joins_gets_partitions_one_by_one_and_only_their_work_ends() {
 }
 
 #[test]
-fn a_registry_that_is_away_or_empty_ends_no_work() {
+fn a_short_registry_outage_or_data_loss_ends_no_work() {
     for (away, loses_data) in [(1.3, false), (0.7, true)] {
         let mut group = Group::settled(Size { workers: 3, partitions: 12 }, stay);
         group.workers.registry.cut();
@@ -156,7 +156,7 @@ fn a_registry_that_is_away_or_empty_ends_no_work() {
 }
 
 #[test]
-fn work_ends_with_the_lease_and_starts_again_unless_it_waits() {
+fn work_restarts_after_a_lease_expiry_unless_it_waits_in_live() {
     let mut group =
         Group::settled(Size { workers: 1, partitions: 2 }, async |_, partition: Partition| {
             let token = partition.token();
@@ -191,7 +191,7 @@ fn work_ends_with_the_lease_and_starts_again_unless_it_waits() {
 
 /// Only one worker is cut off from the registry.
 #[test]
-fn work_that_waits_ends_when_others_have_its_partition() {
+fn work_waiting_in_live_ends_when_another_worker_owns_its_partition() {
     let mut group = Group::settled(
         Size { workers: 1, partitions: 1 },
         async |time: Time, partition: Partition| {
@@ -289,7 +289,7 @@ fn a_worker_that_is_stopped_hands_over_each_partition_when_its_work_is_finished(
 }
 
 #[test]
-fn who_drops_the_loop_ends_all_work() {
+fn dropping_the_loop_ends_all_work() {
     let mut group = Group::settled(Size { workers: 1, partitions: 2 }, stay);
     group.workers.loops[0].run.cancel();
     assert_eq!(
@@ -302,7 +302,7 @@ fn who_drops_the_loop_ends_all_work() {
 
 /// Uses the legacy protocol.
 #[test]
-fn it_works_with_registries_that_only_keep_places() {
+fn run_each_works_with_the_legacy_protocol() {
     let config = config().with_partitions(6).unwrap();
     let mut group = Group::of(Workers::legacy(config));
     group.join(stay);
@@ -324,7 +324,7 @@ fn it_works_with_registries_that_only_keep_places() {
 }
 
 #[test]
-fn a_partition_task_knows_how_long_it_has() {
+fn a_partition_reports_its_remaining_lease_and_drain_time() {
     let mut group = Group::settled(
         Size { workers: 1, partitions: 2 },
         async |time: Time, partition: Partition| {

@@ -11,7 +11,7 @@ use n_and_i_test_support::manual::{INTERVAL, Time, config, partitioned};
 use self::worker::{Work, Worker, drain_for_intervals};
 
 #[test]
-fn work_goes_on_while_there_is_a_lease_and_is_drained_after_it() {
+fn work_runs_during_a_lease_and_drains_when_the_lease_ends() {
     let mut worker = Worker::start(drain_for_intervals(0.2));
     worker.pass_intervals(4.75);
     assert_eq!(worker.lines(), ["2.50 start 0 of 1"]);
@@ -33,7 +33,7 @@ fn work_that_does_not_return_in_time_is_dropped_at_the_deadline() {
 }
 
 #[test]
-fn work_on_what_is_lost_in_part_is_drained_before_that_on_the_rest_begins() {
+fn work_drains_after_a_partial_loss_before_it_restarts_on_the_remaining_partitions() {
     for (drain, end) in [(0.25, "3.75 end"), (100.0, "3.94 dropped")] {
         let mut worker = Worker::start_with(partitioned(), drain_for_intervals(drain));
         worker.pass_intervals(2.75);
@@ -54,7 +54,7 @@ fn drain_the_one_for_intervals(drain: f64) -> impl Fn(Time, Lease<Partitions>) -
 /// Who comes to own more need not wait for what is in flight, but it must not keep the rest from
 /// being worked on for ever either.
 #[test]
-fn work_that_is_followed_by_more_has_the_time_that_the_new_lease_gave() {
+fn old_work_may_drain_after_a_gain_until_the_new_leases_first_drain_deadline() {
     for (drain, end) in [(1.25, "6.58 end"), (100.0, "6.77 dropped")] {
         let mut worker = Worker::start_with(partitioned(), drain_the_one_for_intervals(drain));
         worker.pass_intervals(2.75);
@@ -75,7 +75,7 @@ fn only_the_newest_lease_is_worked_on_after_a_long_drain() {
 }
 
 #[test]
-fn an_error_ends_the_membership_and_comes_back() {
+fn an_error_in_the_work_stops_the_worker_and_is_returned() {
     type Then = fn(Time, Lease) -> Work;
     let at_once: Then = |_, _| Box::pin(async { Err("at once") });
     let in_a_drain: Then = |_, lease| {
@@ -113,7 +113,7 @@ fn a_panic_ends_the_membership_and_goes_on_to_the_caller() {
 }
 
 #[test]
-fn work_that_has_nothing_left_to_do_ends_the_membership() {
+fn work_that_returns_during_its_lease_stops_the_worker() {
     let mut worker = Worker::start(|time, _| async move {
         time.sleep_for(INTERVAL / 10).await;
         Ok(())
@@ -167,7 +167,7 @@ fn after_a_suspend_work_is_dropped_without_being_polled() {
 }
 
 #[test]
-fn whoever_drops_the_loop_ends_work_and_membership() {
+fn dropping_the_loop_drops_the_work_and_stops_the_worker() {
     let mut worker = Worker::start(drain_for_intervals(0.0));
     worker.pass_intervals(2.75);
     worker.task.run.cancel();
@@ -209,7 +209,7 @@ fn work_that_saw_its_lease_end_is_started_again_if_the_lease_is_renewed_after_al
 }
 
 #[test]
-fn a_lease_that_was_read_before_is_worked_on_too() {
+fn run_works_on_a_lease_that_was_read_before_the_loop_started() {
     let changes_read = 2;
     let mut worker = Worker::start_late(config(), changes_read, drain_for_intervals(0.0));
     worker.pass_intervals(1.0);
@@ -217,7 +217,7 @@ fn a_lease_that_was_read_before_is_worked_on_too() {
 }
 
 #[test]
-fn a_driver_that_panicked_is_not_taken_for_one_that_was_stopped() {
+fn a_driver_panic_makes_the_loop_panic_after_the_drain() {
     let mut worker = Worker::start(drain_for_intervals(0.2));
     worker.pass_intervals(3.0);
     worker.registry.plan([Fault::Panic]);
@@ -239,7 +239,7 @@ fn work_is_dropped_at_the_deadline_without_the_driver() {
 }
 
 #[test]
-fn no_task_is_begun_by_who_asks_for_the_end_first() {
+fn work_that_polls_ended_first_starts_no_job_after_the_lease() {
     let mut worker = Worker::start(|time, lease| async move {
         use futures_lite::future::or;
         loop {

@@ -14,7 +14,7 @@ use crate::{
 };
 
 #[test]
-fn nothing_is_left_wherever_the_driver_is_dropped() {
+fn dropping_the_driver_at_any_point_resets_the_gauges() {
     /// Up to the first lease, through a change of membership, an expiry and into the next lease.
     fn drop_at<S>(step: u32, config: Config<S>) {
         let (numbers, _time, registry, mut driver, _peers) = recorded(config);
@@ -61,7 +61,7 @@ impl Wake for Unwakeable {
 }
 
 #[test]
-fn a_driver_that_panics_between_two_leases_leaves_nothing_of_the_new_one() {
+fn a_driver_panic_between_two_leases_resets_the_gauges() {
     let (numbers, _time, registry, mut driver, mut peers) = recorded(partitioned());
     driver.run(LEASED);
     let lease = change(&mut peers).lease().unwrap();
@@ -78,7 +78,7 @@ fn a_driver_that_panics_between_two_leases_leaves_nothing_of_the_new_one() {
 }
 
 #[test]
-fn a_worker_that_leaves_its_place_owns_nothing_any_more() {
+fn the_ownership_gauges_drop_to_zero_during_a_hand_off() {
     let (numbers, _time, registry, mut driver, mut peers) = recorded(partitioned());
     driver.run(LEASED);
     assert_is(numbers.gauge(OWNING), 1.0);

@@ -97,7 +97,7 @@ fn every_series_is_there_from_the_start_and_described() {
 }
 
 #[test]
-fn a_worker_that_comes_to_own_renews_and_stops() {
+fn metrics_follow_a_worker_through_its_grant_renewals_and_stop() {
     let (numbers, _time, registry, mut driver, peers) = start();
     driver.poll();
     assert_eq!(numbers.each([WORKERS, OWNING, SIZE]), [1.0, 0.0, 0.0]);
@@ -128,7 +128,7 @@ fn a_worker_that_comes_to_own_renews_and_stops() {
 }
 
 #[test]
-fn slow_answers_take_from_what_remains_of_the_lease() {
+fn slow_answers_lower_the_recorded_remaining_lease_time() {
     let (numbers, _time, registry, mut driver, _peers) = start();
     driver.run(LEASED);
     registry.plan([500, 750].map(|millis| Fault::Delay(Duration::from_millis(millis))));
@@ -140,7 +140,7 @@ fn slow_answers_take_from_what_remains_of_the_lease() {
 }
 
 #[test]
-fn what_a_newcomer_does_to_the_rest() {
+fn a_join_counts_as_rebalancing_and_resets_the_ownership_gauges() {
     let (numbers, _time, registry, mut driver, _peers) = start();
     driver.run(LEASED);
     registry.register_others(1);
@@ -151,7 +151,7 @@ fn what_a_newcomer_does_to_the_rest() {
 }
 
 #[test]
-fn partitions_count_as_the_part_of_the_tasks_that_they_are() {
+fn the_owned_ratio_is_the_fraction_of_partitions_owned() {
     let config = config().with_partitions(3).unwrap();
     let (numbers, _time, registry, mut driver, _peers) = recorded(config);
     driver.run(LEASED);
@@ -169,7 +169,7 @@ fn partitions_count_as_the_part_of_the_tasks_that_they_are() {
 }
 
 #[test]
-fn who_finds_no_partition_is_counted_once_and_not_told_again() {
+fn no_partition_is_counted_per_transition_even_if_the_consumer_sees_no_change() {
     let config = config().with_partitions(1).unwrap();
     let group = config.group().clone();
     let (numbers, time, registry, mut driver, mut peers) = recorded(config);
@@ -208,7 +208,7 @@ fn a_lease_that_expires_leaves_the_gauges_and_comes_back() {
 }
 
 #[test]
-fn a_clock_that_steps_is_counted_whether_anything_is_owned_or_not() {
+fn a_clock_step_is_counted_with_or_without_a_lease() {
     let (numbers, _time, registry, mut driver, _peers) = start();
     driver.run(LEASED);
     registry.server().step_clock(-3_000);
@@ -267,7 +267,7 @@ fn work_that_is_dropped_is_counted() {
 }
 
 #[test]
-fn workers_on_other_threads_record_to_where_they_were_made() {
+fn a_worker_moved_to_another_thread_keeps_its_original_recorder() {
     let (numbers, _time, _registry, mut driver, _peers) = start();
     let numbers = Arc::new(numbers);
     std::thread::spawn(move || driver.run(LEASED)).join().unwrap();

@@ -8,7 +8,7 @@ use crate::numbers::Numbers;
 use crate::{REGISTRATIONS, ROUND_TRIP, STOPS, assert_gone, recorded, start};
 
 #[test]
-fn every_kind_of_failure_has_its_outcome() {
+fn each_registration_error_is_counted_under_its_own_outcome() {
     let terms = |partitions| Terms::new(config().group().interval(), partitions);
     let (own, group) = (terms(None), terms(Some(4)));
     let at = ServerTime::from_micros(1_800_000_000_000_000);
@@ -33,7 +33,7 @@ fn every_kind_of_failure_has_its_outcome() {
 }
 
 #[test]
-fn an_unknown_outcome_is_one_also_where_it_can_be_repeated() {
+fn a_lost_reply_counts_as_unknown_even_if_the_retry_succeeds() {
     let (numbers, _time, registry, mut driver, _peers) = recorded(partitioned());
     registry.plan([Fault::LoseAnswer]);
     driver.run(INTERVAL / 4);
@@ -41,7 +41,7 @@ fn an_unknown_outcome_is_one_also_where_it_can_be_repeated() {
 }
 
 #[test]
-fn partitions_that_the_registry_does_not_serve_are_a_matter_of_configuration() {
+fn a_registry_without_partition_support_counts_as_a_configuration_error() {
     let (numbers, time) = (Numbers::new(), Time::default());
     let registry = Server::on(time.clone()).link().pairs_only();
     let (_peers, driver) = numbers.during(|| discover(registry, time.clone(), partitioned()));
@@ -52,7 +52,7 @@ fn partitions_that_the_registry_does_not_serve_are_a_matter_of_configuration() {
 }
 
 #[test]
-fn an_answer_that_makes_no_sense_or_comes_too_late_has_one_outcome() {
+fn an_invalid_or_late_reply_is_counted_under_exactly_one_outcome() {
     let (numbers, _time, registry, mut driver, _peers) = start();
     registry.plan([Fault::WrongInterval]);
     driver.run(INTERVAL / 4);

@@ -79,13 +79,13 @@ async fn a_kept_clone_delays_the_successor_by_half_an_interval_with_a_warning() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_limit_counts_from_the_revocation_and_not_from_the_reading() {
+async fn the_wait_for_clones_is_timed_from_the_revocation_not_from_reading_the_change() {
     check_both_modes(Leaver { reads_change_after: 2.0, ..KEEPS_CLONE }, 2.5..3.0, 1).await;
     check_both_modes(Leaver { reads_change_after: 4.0, ..KEEPS_CLONE }, 4.0..4.5, 1).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn finished_waits_for_no_clone() {
+async fn finished_releases_tasks_without_waiting_for_lease_clones() {
     check_both_modes(Leaver { calls_finished: true, ..KEEPS_CLONE }, 0.0..0.5, 0).await;
 }
 
@@ -217,7 +217,7 @@ async fn until(start: Instant, seconds: f64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_revocation_has_its_own_limit() {
+async fn each_revocation_has_its_own_drain_deadline() {
     let mut owner = Owner::start();
     let all = owner.next_lease().await;
     pass(100.0).await;

@@ -15,7 +15,7 @@ const NOT_READ: &str = "lease is not read";
 const RETURNS: &str = "work returns at once";
 
 #[tokio::test(start_paused = true)]
-async fn after_a_break_the_next_lease_warns_once() {
+async fn an_unread_lease_warns_once_after_the_consumer_breaks_out_of_its_loop() {
     async fn check<S: Clone + 'static>(config: Config<S>) {
         let log = Log::default();
         let _logging = set_default(log.clone());

@@ -179,7 +179,7 @@ async fn in_both_modes(style: Style, seconds: f64) -> [Outcome; 2] {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_style_overlaps_warns_or_loses_a_hand_off() {
+async fn no_loop_style_overlaps_jobs_warns_or_misses_a_hand_off() {
     let styles = [
         Style::Inline,
         Style::Spawn,

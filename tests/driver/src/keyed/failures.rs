@@ -35,7 +35,7 @@ async fn a_failed_save_tells_each_caller_whether_its_change_may_be_stored() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_stands_or_falls_with_the_changes_that_it_saw() {
+async fn a_rejected_update_returns_its_error_only_if_the_changes_that_it_saw_are_stored() {
     let (state, database) = alone().await;
     let refuse = || state.update(&1, |value| Err::<(), _>(*value));
     let _saving = start_adding(&state, 1, 1).await;

@@ -22,7 +22,7 @@ async fn update_all(workers: &[State], seconds: u32) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_storage_that_fails_for_every_key_is_failing_work_until_it_recovers() {
+async fn a_storage_that_fails_for_every_key_is_reported_as_failing_until_it_recovers() {
     // The last case is a read-only database.
     for (fault, hits_loads) in [(Fault::Reject, true), (Fault::Hang, true), (Fault::Reject, false)]
     {
@@ -48,7 +48,7 @@ async fn a_storage_that_fails_for_every_key_is_failing_work_until_it_recovers() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn bad_keys_are_named_in_a_warning_and_are_no_failing_work() {
+async fn bad_keys_are_named_in_a_warning_but_not_reported_as_failing_work() {
     let log = Log::default();
     let _logging = tracing::subscriber::set_default(log.clone());
     let (state, database) = alone().await;
@@ -112,7 +112,7 @@ async fn failed_loads_are_failing_work_only_if_a_key_in_memory_fails_to_load_too
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_readable_key_that_nobody_uses_hides_no_failing_work() {
+async fn an_unused_readable_key_does_not_hide_failing_work() {
     let (state, database) = alone().await;
     get(&state, 100).await.unwrap();
     database.lock().load_faults.extend(KEYS.map(|key| (key, Fault::Reject)));

@@ -115,7 +115,7 @@ async fn a_load_may_read_another_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_load_that_reads_another_key_frees_its_place_and_takes_it_again() {
+async fn a_load_that_reads_another_key_releases_and_reacquires_its_call_slot() {
     let state = Healthy::serve(10, 0.05).await.with_call_limit(1);
     let started_at = Instant::now();
     call_each(&state, Call::Read, CHILD..CHILD + 20, 0.0).await;
@@ -141,7 +141,7 @@ async fn a_large_burst_of_quick_loads_is_served() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "many calls"]
-async fn a_burst_of_updates_takes_few_rounds_and_two_with_a_high_limit() {
+async fn a_burst_of_updates_finishes_quickly_and_faster_with_a_high_call_limit() {
     for (limit, seconds) in [(0, 2.0), (5_000, 0.5)] {
         let state = Healthy::serve(UNLIMITED, 0.2).await.with_call_limit(limit);
         let started_at = Instant::now();

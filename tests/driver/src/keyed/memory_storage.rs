@@ -66,7 +66,7 @@ async fn a_successor_goes_on_from_the_stored_value() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_of_the_test_makes_the_next_save_conflict() {
+async fn a_direct_insert_makes_the_next_save_conflict() {
     let (state, storage) = alone().await;
     storage.insert(0, 10);
     assert!(matches!(increment(&state, 0).await, Err(StateError::Conflict)));
@@ -74,7 +74,7 @@ async fn a_write_of_the_test_makes_the_next_save_conflict() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_fault_fails_calls_as_it_says_until_it_is_healed() {
+async fn each_injected_fault_fails_the_expected_calls_until_it_is_healed() {
     // The fault, whether its error says "may be stored", the stored value, and whether loads work.
     for (fault, may_be_stored, stored, can_load) in [
         (StorageFault::Unavailable, true, 1, false),
@@ -96,7 +96,7 @@ async fn each_fault_fails_calls_as_it_says_until_it_is_healed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_key_hangs_alone_and_goes_on_when_it_is_healed() {
+async fn a_hang_injected_for_one_key_blocks_only_that_key_until_it_is_healed() {
     let (state, storage) = alone().await;
     storage.inject_for(0, StorageFault::Hang);
     let own = state.clone();

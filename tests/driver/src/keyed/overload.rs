@@ -194,7 +194,7 @@ async fn a_call_that_cannot_start_fails_and_keeps_the_stored_value() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_timeout_starts_with_the_call() {
+async fn the_storage_timeout_excludes_time_in_the_queue() {
     let (state, database) = alone().await;
     database.lock().load_faults.insert(1, Fault::Slow(9.0));
     occupy(&state, 4.0).await;

@@ -29,7 +29,7 @@ async fn keep_busy_seconds(gateway: &Gateway, seconds: u32) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_old_failure_is_no_outage() {
+async fn an_old_refresh_failure_does_not_keep_stale_owners_cached() {
     let server = Server::new();
     let (a, registry, gateway) = start(&server).await;
     tokio::join!(registry.cut_for(1.0), gateway.refresh_owners()).1.unwrap_err();

@@ -38,7 +38,7 @@ fn beside<'a>(
 }
 
 #[tokio::test(start_paused = true)]
-async fn join_all_of_loops_that_borrow_the_partition() {
+async fn borrowing_loops_under_join_all_do_not_overlap_the_next_owner() {
     cut_off(Rival::StandsBy, |p, ledger| async move {
         join_all(beside(&p, LOOPS, jobs_while_live(&p, &ledger))).await;
     })
@@ -46,7 +46,7 @@ async fn join_all_of_loops_that_borrow_the_partition() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_job_beside_a_loop_that_borrows_the_partition() {
+async fn a_job_without_lease_checks_beside_a_borrowing_loop_causes_no_overlap() {
     cut_off(Rival::StandsBy, |p, ledger| async move {
         FuturesUnordered::from_iter(beside(&p, 1, silent_job(&ledger))).count().await;
     })
@@ -54,7 +54,7 @@ async fn a_silent_job_beside_a_loop_that_borrows_the_partition() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_buffered_stream_whose_loops_share_a_clone() {
+async fn loops_that_share_a_clone_in_a_buffered_stream_do_not_overlap_the_next_owner() {
     cut_off(Rival::StandsBy, |p, ledger| async move {
         let clone = p.clone();
         let loops = beside(&clone, 1, jobs_while_live(&clone, &ledger));
@@ -64,7 +64,7 @@ async fn a_buffered_stream_whose_loops_share_a_clone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_job_beside_loops_that_share_a_clone() {
+async fn a_job_without_lease_checks_beside_loops_that_share_a_clone_causes_no_overlap() {
     cut_off(Rival::StandsBy, |p, ledger| async move {
         let clone = p.clone();
         join_all(beside(&clone, LOOPS, silent_job(&ledger))).await;
@@ -95,7 +95,7 @@ async fn a_loop_that_quits_in_a_short_lapse_restarts_although_another_waits() {
 
 /// The inner `run_each` is a combinator too, and its probe knows only the inner partition.
 #[tokio::test(start_paused = true)]
-async fn loops_inside_the_work_of_another_group() {
+async fn loops_nested_in_another_groups_work_do_not_overlap_the_next_owner() {
     cut_off(Rival::StandsBy, |p, ledger| async move {
         let (p, ledger) = (&p, &ledger);
         let inner = join(Server::new().link(), partitions(1)).run_each(move |_| async move {
@@ -108,7 +108,7 @@ async fn loops_inside_the_work_of_another_group() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn loops_with_their_own_clones_survive() {
+async fn loops_with_their_own_clones_survive_an_outage() {
     let outcome = cut_off(Rival::Absent, |p, ledger| async move {
         let waiters =
             (0..LOOPS).map(|_| p.clone()).map(|own| async move { idle(&own).await }.boxed());
@@ -119,7 +119,7 @@ async fn loops_with_their_own_clones_survive() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn loops_that_borrow_the_partition_restart() {
+async fn loops_that_borrow_the_partition_restart_after_an_outage() {
     let outcome = cut_off(Rival::Absent, |p, ledger| async move {
         join_all(beside(&p, LOOPS, jobs_of_seconds(0.3, &p, &ledger, 1))).await;
     });

@@ -80,7 +80,7 @@ async fn saves_start_when_renewals_fail_and_end_when_they_recover() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_kind_of_healthy_registry_causes_a_save() {
+async fn a_healthy_registry_triggers_no_save_even_if_slow_legacy_or_moving() {
     let link = || Server::new().link();
     let kinds = ["slow", "without a lease table", "moving"];
     let workers = [
@@ -102,7 +102,7 @@ async fn no_kind_of_healthy_registry_causes_a_save() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_whole_group_saves_late_however_long_the_outage_was() {
+async fn all_workers_save_their_kept_state_after_outages_of_various_lengths() {
     for seconds in sample([11.0, 13.3, 15.0, 18.7, 22.1, 26.0], 5) {
         let (link, storage) = (Server::new().link(), Storage::default());
         let replicas = [(); 5].map(|()| Replica::start(&link, &storage, 31));
@@ -157,7 +157,7 @@ impl Lapsed {
 }
 
 #[tokio::test(start_paused = true)]
-async fn kept_state_is_saved_only_after_the_proof_and_before_any_request() {
+async fn kept_state_is_saved_after_ownership_is_proven_and_before_any_request() {
     let link = Server::new().link();
     let lapsed = Lapsed::behind(&link).await;
     pass(10.0).await;
@@ -210,7 +210,7 @@ async fn kept_state_whose_partition_never_loads_does_not_hold_a_rebalance_back_f
 /// The worker gets a new record after an outage. The requests that were lost in that outage spoil
 /// the proof for 16 minutes, but those that get lost later do not.
 #[tokio::test(start_paused = true)]
-async fn occasional_lost_requests_do_not_spoil_the_proof_for_ever() {
+async fn occasional_lost_requests_do_not_prevent_late_saves_for_ever() {
     let (link, storage) = (Server::new().link(), Storage::default());
     let replica = Replica::alone(&link, &storage).await;
     link.cut_for(40.0).await;
@@ -279,7 +279,7 @@ async fn kept_state_is_dropped_if_the_registry_has_lost_its_data() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_registry_without_a_lease_table_proves_nothing() {
+async fn kept_state_is_dropped_if_the_registry_has_no_lease_table() {
     let (link, storage, log) = (Server::new().link().legacy(), Storage::default(), Log::default());
     let _logging = tracing::subscriber::set_default(log.clone());
     let replica = Replica::start(&link, &storage, 1);

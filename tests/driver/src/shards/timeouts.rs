@@ -66,7 +66,7 @@ async fn a_save_that_is_known_to_be_slow_gets_its_time_after_a_hang() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_timeout_can_be_shorter_or_longer() {
+async fn the_save_timeout_can_be_set_shorter_or_longer() {
     let short = |shards: Shards<u64>| shards.with_save_timeout(Duration::from_secs(1));
     let delays = Delays { hang_seconds: 11.0, latency_seconds: 0.0 };
     assert!(stop_while_swallowed(delays, short).await < Duration::from_millis(12_500));

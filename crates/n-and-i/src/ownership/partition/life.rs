@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn no_is_final() {
+    fn revoked_work_does_not_resume_after_a_new_grant() {
         for ((mut life, _), now, deadline) in [(lapsed(), 9, 10), (suspended(), 30, 40)] {
             life.handle_revocation(at(now));
             life.handle_expiry();

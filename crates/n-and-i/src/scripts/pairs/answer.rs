@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_read() {
+    fn script_answers_parse_into_replies_and_typed_errors() {
         let reply = parse(&group(), "ok 3 35 1 3          1f 2e 7").unwrap().reply;
         let at = ServerTime::from_micros(35_000_001);
         let expected = Reply::new(7, 2, at, Stamp::from_u128(0x1f));
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn other_answers_are_named() {
+    fn a_malformed_answer_is_an_unknown_outcome_that_quotes_the_answer() {
         for answer in [
             "",
             "ok",

@@ -218,7 +218,7 @@ fn a_round_ends_when_its_partitions_are_lost() {
 }
 
 #[test]
-fn requests_share_a_call_but_not_with_a_suspect() {
+fn requests_share_a_call_unless_their_partition_is_suspect() {
     let mut bench = Bench::new(8, [3]);
     bench.settle();
     let all = bench.owned.clone();

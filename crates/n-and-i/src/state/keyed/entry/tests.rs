@@ -66,7 +66,7 @@ fn ambiguous() -> JobOutcome<u32, u32> {
 }
 
 #[test]
-fn a_save_takes_along_all_updates_up_to_its_start() {
+fn a_save_includes_all_updates_made_before_it_starts() {
     let mut key = Key::loaded();
     key.increment('a');
     key.increment('b');

@@ -52,7 +52,7 @@ impl Subject {
 }
 
 #[test]
-fn the_limit_follows_the_storage() {
+fn the_call_limit_rises_on_fast_calls_and_falls_on_slow_ones() {
     let mut subject = Subject::with_loads(1_000);
     assert_eq!(subject.running.len(), 50);
     assert_eq!([(); 4].map(|()| subject.round(100, CallEnd::Succeeded)), [100, 200, 400, 800]);
@@ -72,7 +72,7 @@ fn the_limit_rises_on_a_slow_storage_until_more_calls_slow_it_down() {
 }
 
 #[test]
-fn silence_raises_the_limit_also_after_a_cut() {
+fn the_call_limit_rises_while_no_call_returns_even_after_a_cut() {
     let mut subject = Subject::with_loads(1_000);
     for (millis, running) in [(999, 50), (1, 75), (1_000, 112)] {
         subject.pass(millis);
