@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_are_summed_by_interval() {
+    fn the_served_share_is_summed_per_interval() {
         let mut account = Account::new(100);
         account.served(&claim(150, 300));
         account.served(&claim(200, 400));
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_change_costs_is_counted_to_the_next() {
+    fn lost_work_is_charged_to_a_membership_change_until_the_next_change() {
         let mut account = Account::new(100);
         account.changes(100, Planned::Join);
         assert_eq!(account.lost_per(Planned::Join, None), None);

@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_held_drained_or_fenced_off_is_not_granted() {
+    fn a_grant_during_a_lease_or_drain_window_or_with_an_old_token_is_a_violation() {
         let same = pair(1, 3);
         assert!(matches!(second(claim(1, same, 8, 99)), Some(Violation::TwoOwners(..))));
         assert!(matches!(second(claim(1, same, 8, 149)), Some(Violation::DrainWindow(..))));
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_counts_from_one_interval_length_to_another() {
+    fn tokens_are_compared_across_interval_lengths() {
         let other = |stage, millis| {
             let interval = Duration::from_millis(millis);
             Claim { interval, ..claim(1, pair(1, 3), stage, 200) }
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_change_loses_is_drained_though_something_is_kept() {
+    fn lost_partitions_keep_their_drain_window_when_the_worker_keeps_others() {
         let lease = |worker, pairs, stage, from| lease(worker, pairs, Some(12), stage, from);
         let mut claims = Claims::default();
         assert_eq!(claims.grant(lease(0, [pair(0, 2); 2], 7, 0)), None);
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bounds_hide_no_violation() {
+    fn the_fast_check_agrees_with_comparing_all_claims() {
         for seed in 0..200 {
             let mut random = Random::new(seed);
             let mut claims = Claims::default();

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reading_is_reached_at_the_first_moment_that_shows_it() {
+    fn a_clock_reading_maps_to_the_first_moment_that_reaches_it() {
         for fast in [-10_000, -1, 0, 1, 10_000] {
             let clock = WorkerClock::new(1_000, 77, fast);
             for reading in [77, 78, 1_000_000, 999_999_999_999] {
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_never_read_is_at_the_end_of_time() {
+    fn an_unreachable_clock_reading_maps_to_the_maximum_time() {
         for fast in [-10_000, 0, 10_000] {
             let clock = WorkerClock::new(1_000, 77, fast);
             let when = clock.when(Instant::from_nanos(u64::MAX));

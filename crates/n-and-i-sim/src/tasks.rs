@@ -145,7 +145,7 @@ mod tests {
 
     /// Compares with brute-force enumeration.
     #[test]
-    fn tasks_overlap_if_one_belongs_to_both() {
+    fn task_sets_overlap_exactly_if_they_have_a_task_in_common() {
         for partitions in [None, Some(70)] {
             let mut sharing = Sharing::new(partitions);
             let owned: Vec<_> = shares()

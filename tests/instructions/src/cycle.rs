@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn each_cycle_is_what_it_says() {
+    fn each_measured_cycle_emits_the_expected_outputs() {
         let calm = "register schedule completed agreed scheduled schedule";
         // The first retry goes out at once, so nothing is scheduled before it.
         let retried = "register schedule failed register completed agreed scheduled schedule";

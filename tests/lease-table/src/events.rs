@@ -109,7 +109,7 @@ pub fn a_lone_worker_soon_owns_everything_after_a_cold_start<S: Store>() {
     }
 }
 
-pub fn a_group_follows_a_plan_through_data_loss_and_returns_to_counts<S: Store>() {
+pub fn a_group_follows_a_plan_through_data_loss_and_shares_by_count_once_it_ends<S: Store>() {
     let bare_percent = 100;
     for mut world in groups_with::<S>(3, bare_percent) {
         for (worker, planned) in [(1, "0-19"), (2, "20-99"), (3, "")] {

@@ -53,7 +53,7 @@ list_tests! {
         a_standby_joins_a_healthy_group_at_its_timeout,
         a_cold_start_overloads_nobody,
         a_lone_worker_soon_owns_everything_after_a_cold_start,
-        a_group_follows_a_plan_through_data_loss_and_returns_to_counts,
+        a_group_follows_a_plan_through_data_loss_and_shares_by_count_once_it_ends,
         a_drained_worker_owns_nothing_until_it_resumes,
     }
     scenarios {
@@ -64,8 +64,8 @@ list_tests! {
         the_first_renewal_notices_a_restart,
         only_a_whole_interval_of_silence_suspends_evictions,
         probes_keep_the_table_but_do_not_end_an_outage,
-        a_rollback_does_not_prove_silence,
-        a_rollback_does_not_prove_that_all_workers_left,
+        a_rollback_that_hides_a_renewal_does_not_admit_other_terms,
+        a_rollback_to_an_empty_group_does_not_admit_other_terms,
         a_watermark_from_a_lost_answer_reveals_a_rollback,
         a_plain_renewal_of_a_lost_revision_reveals_a_rollback,
         a_skipped_standby_joins_a_group_without_members,
@@ -74,8 +74,8 @@ list_tests! {
         an_expired_refusal_does_not_return_when_the_clock_steps_back,
     }
     spread {
-        four_workers_that_start_together_share_consecutive_ids,
-        so_do_workers_that_start_one_by_one_and_the_survivors_of_a_crash,
-        more_than_4096_partitions_stay_in_runs,
+        four_workers_that_start_together_share_consecutive_ids_evenly,
+        consecutive_ids_stay_evenly_shared_through_joins_and_a_crash,
+        more_than_4096_partitions_are_assigned_in_contiguous_ranges,
     }
 }

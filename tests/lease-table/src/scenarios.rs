@@ -188,7 +188,7 @@ pub fn probes_keep_the_table_but_do_not_end_an_outage<S: Store>() {
     assert_eq!(scene.renew(&mut survivor).members, 1);
 }
 
-pub fn a_rollback_does_not_prove_silence<S: Store>() {
+pub fn a_rollback_that_hides_a_renewal_does_not_admit_other_terms<S: Store>() {
     let (mut scene, mut owner) = Scene::<S>::with_owner(seconds(5));
     let mut newcomer = worker(2, seconds(2), Says::Stays);
     scene.assert_refused(&mut newcomer, &owner);
@@ -200,7 +200,7 @@ pub fn a_rollback_does_not_prove_silence<S: Store>() {
     scene.acquire(&mut newcomer);
 }
 
-pub fn a_rollback_does_not_prove_that_all_workers_left<S: Store>() {
+pub fn a_rollback_to_an_empty_group_does_not_admit_other_terms<S: Store>() {
     let (mut scene, mut owner) = Scene::<S>::with_owner(seconds(5));
     scene.leave(&mut owner);
     let replica = scene.store.state();

@@ -42,12 +42,12 @@ pub fn together<S: Store>(seed: u64, Size { workers, partitions }: Size) -> Worl
     world
 }
 
-pub fn four_workers_that_start_together_share_consecutive_ids<S: Store>() {
+pub fn four_workers_that_start_together_share_consecutive_ids_evenly<S: Store>() {
     let world = together::<S>(SEED, Size { workers: 4, partitions: 251 });
     assert_skew_at_most(&world.leases(), 1.1);
 }
 
-pub fn so_do_workers_that_start_one_by_one_and_the_survivors_of_a_crash<S: Store>() {
+pub fn consecutive_ids_stay_evenly_shared_through_joins_and_a_crash<S: Store>() {
     let mut world = together::<S>(SEED, Size { workers: 1, partitions: 251 });
     for _ in 2..=4 {
         world.start();
@@ -59,7 +59,7 @@ pub fn so_do_workers_that_start_one_by_one_and_the_survivors_of_a_crash<S: Store
     assert_skew_at_most(&world.leases(), 1.25);
 }
 
-pub fn more_than_4096_partitions_stay_in_runs<S: Store>() {
+pub fn more_than_4096_partitions_are_assigned_in_contiguous_ranges<S: Store>() {
     let world = together::<S>(SEED, Size { workers: 2, partitions: 4_096 });
     assert_skew_at_most(&world.leases(), 1.0);
 

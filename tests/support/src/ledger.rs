@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_are_independent() {
+    fn the_ledger_checks_each_task_independently() {
         let ledger = Ledger::default();
         let _long = ledger.begin(0, 'a', 5);
         drop(ledger.begin(1, 'b', 1));

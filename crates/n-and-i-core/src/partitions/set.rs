@@ -236,7 +236,7 @@ mod tests {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
 
         #[test]
-        fn it_matches_a_btree_set(a in partitions(), b in partitions(), count in 0..15_u32) {
+        fn a_set_matches_a_btree_set(a in partitions(), b in partitions(), count in 0..15_u32) {
             let [one, two] = [&a, &b].map(|plain| plain.iter().copied().collect::<PartitionSet>());
             prop_assert_eq!(plain(&one), a.clone());
             prop_assert_eq!(one.len() as usize, a.len());

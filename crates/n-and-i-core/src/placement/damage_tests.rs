@@ -107,7 +107,7 @@ fn a_damaged_view_is_summarized_and_gives_a_readable_plan() {
 }
 
 #[test]
-fn absurd_counts_in_a_view_size_no_allocation() {
+fn absurd_counts_in_a_view_cause_no_huge_allocation() {
     let [.., mut view] = views();
     view.terms.partitions = u32::MAX;
     view.vacancies = u32::MAX;

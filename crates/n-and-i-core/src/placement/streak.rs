@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_failures_add_up_and_rare_ones_do_not() {
+    fn a_streak_counts_slow_failures_but_not_rare_failures() {
         for (seconds, count) in [(1, 5), (59, 5), (70, 4), (360, 4), (361, 1), (86_400, 1)] {
             let (streak, now) = after_runs_of(seconds);
             assert_eq!(streak.count(now), count, "{seconds}");

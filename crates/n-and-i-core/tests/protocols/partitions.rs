@@ -64,19 +64,19 @@ fn no_partition_has_two_owners() {
 }
 
 #[test]
-fn nor_if_the_registry_cannot_tell_when_it_has_lost_data() {
+fn no_partition_has_two_owners_if_the_registry_cannot_detect_data_loss() {
     let detects_data_loss = false;
     survives(detects_data_loss);
 }
 
 #[test]
-fn nor_if_workers_start_on_different_terms() {
+fn no_partition_has_two_owners_if_workers_start_on_different_terms() {
     seeds(short_or_full(24, 60)).for_each(|seed| World::<Subject>::mix_terms(seed, 400));
 }
 
 /// The outages are in seconds at an interval of 5 s, the unit that the documentation uses.
 #[test]
-fn a_registry_that_is_gone_for_a_while_costs_nothing() {
+fn a_short_registry_outage_pauses_no_work_and_moves_no_partition() {
     for seconds in [1, 3, 6] {
         let mut world: World = World::settled(Size { workers: 10, partitions: 256 });
         world.go_away(Duration::from_secs(seconds));

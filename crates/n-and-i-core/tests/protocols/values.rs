@@ -38,7 +38,7 @@ fn each_task_belongs_to_exactly_one_pair_of_a_count() {
 }
 
 #[test]
-fn a_share_is_one_pair_only_if_both_are_the_same() {
+fn a_share_is_a_single_pair_only_if_its_two_pairs_are_equal() {
     let settled = Share::new(pair(2, 3), pair(2, 3));
     assert_eq!((settled.pair(), settled.to_string().as_str()), (Some(pair(2, 3)), "2 of 3"));
     let changing = Share::new(pair(2, 4), pair(2, 3));
@@ -70,7 +70,7 @@ fn instants_saturate() {
 }
 
 #[test]
-fn values_are_shown_in_full() {
+fn server_times_and_stamps_are_displayed_with_all_digits() {
     assert_eq!(ServerTime::from_micros(1_700_000_000_000_042).to_string(), "1700000000.000042 s");
     let stamp = Stamp::from_u128(0xabc);
     assert_eq!(stamp.to_string(), "00000000000000000000000000000abc");
@@ -107,7 +107,7 @@ fn attempts_are_counted_from_one() {
 }
 
 #[test]
-fn the_latest_server_time_is_accepted() {
+fn a_reply_with_the_maximum_server_time_is_accepted() {
     let timing = Timing::new(Duration::from_secs(10), 0.1).expect("within the bounds");
     let at = ServerTime::MAX;
     let latest = Reply::new(timing.interval_at(at), u32::MAX - 1, at, Stamp::from_u128(0));

@@ -130,7 +130,7 @@ fn simulate_spawning(seed: u64, trace: bool, variant: Variant) -> Run {
 }
 
 #[test]
-fn jobs_beside_next_are_exclusive() {
+fn jobs_spawned_from_a_next_loop_are_exclusive() {
     // In these seeds, the broken variant overlaps with partitions and with pairs.
     search(4..=5, 5_000, |seed, trace| simulate_spawning(seed, trace, Variant::Correct));
 }

@@ -90,7 +90,7 @@ fn rehearse(faults: &Faults, partitions: Option<i32>, seed: u64, consumer: Consu
 }
 
 #[test]
-fn who_finishes_within_the_drain_window_is_alone_with_the_task() {
+fn a_job_that_ends_within_the_drain_window_overlaps_no_other_owner() {
     let mut mixed = Faults::all();
     mixed.mixed_gaps = true;
     for faults in [Faults::all(), mixed] {
@@ -106,7 +106,7 @@ fn who_finishes_within_the_drain_window_is_alone_with_the_task() {
 }
 
 #[test]
-fn who_finishes_at_any_time_is_found_out() {
+fn a_consumer_that_ignores_the_drain_deadline_is_caught() {
     let faults = Faults::only(Fault::LongStall).with(Fault::Crash, 0.1);
     for partitions in WAYS {
         let disturbed =
@@ -116,7 +116,7 @@ fn who_finishes_at_any_time_is_found_out() {
 }
 
 #[test]
-fn partitions_that_stay_are_worked_on_all_the_time() {
+fn partitions_finish_more_jobs_than_pairs_while_workers_join() {
     let finished = |partitions| {
         let faults = Faults::only(Fault::Join).with(Fault::Join, 0.1);
         seeds(5)
@@ -128,7 +128,7 @@ fn partitions_that_stay_are_worked_on_all_the_time() {
 }
 
 #[test]
-fn who_is_restarted_drains_while_the_next_has_joined() {
+fn a_restarted_worker_drains_after_its_successor_has_started() {
     let places = RefCell::new(Vec::new());
     let drained = Rc::new(RefCell::new(0));
     let scenario = Scenario::new(3, Faults::none()).with_intervals(14 + 100);

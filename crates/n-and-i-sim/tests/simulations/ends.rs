@@ -10,7 +10,7 @@ use n_and_i_sim::{Fault, Faults, Scenario};
 use crate::support::seeds;
 
 #[test]
-fn the_last_interval_counts() {
+fn the_outcome_includes_the_last_interval() {
     let group = Scenario::new(3, Faults::none());
     let served = |intervals| {
         let outcome = group.clone().with_intervals(intervals).run(1);
@@ -56,7 +56,7 @@ fn a_worker_that_crashes_while_stopping_is_removed_once() {
 }
 
 #[test]
-fn who_crashes_while_it_stops_is_replaced_once() {
+fn a_worker_that_crashes_while_stopping_is_replaced_once() {
     // Within three intervals, each moment as likely: the first of two would come earlier.
     let mut waits = Vec::new();
     for trace in traces(1..=20) {

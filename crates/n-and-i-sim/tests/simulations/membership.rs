@@ -13,7 +13,7 @@ fn planned(workers: usize, faults: &Faults, plan: Plan, every: f64) -> Scenario 
 const ENDLESS: [Plan; 2] = [Plan::RollingRestart, Plan::JoinAndLeave];
 
 #[test]
-fn the_plan_is_kept_to() {
+fn planned_membership_changes_happen_on_schedule() {
     let faults = Faults::none();
     let intervals_apart = 2.5;
     // The group settles for 14 intervals first.
@@ -40,7 +40,7 @@ fn the_plan_is_kept_to() {
 }
 
 #[test]
-fn each_is_restarted_in_turn() {
+fn a_rolling_restart_replaces_each_worker_in_turn() {
     let intervals_apart = 3.0;
     let scenario =
         planned(3, &Faults::none(), Plan::RollingRestart, intervals_apart).with_intervals(50);
@@ -54,7 +54,7 @@ fn each_is_restarted_in_turn() {
 }
 
 #[test]
-fn the_promise_holds_while_membership_changes() {
+fn the_guarantees_hold_while_membership_changes() {
     for plan in ENDLESS {
         for (faults, every) in [(Faults::none(), 0.3), (Faults::none(), 1.0), (Faults::all(), 2.0)]
         {
@@ -80,7 +80,7 @@ fn the_promise_holds_while_membership_changes() {
 }
 
 #[test]
-fn faults_happen_all_the_time_and_the_group_keeps_its_size() {
+fn a_group_with_planned_changes_keeps_its_size_under_constant_faults() {
     let faults = Faults::only(Fault::Crash).with(Fault::Leave, 0.05);
     for plan in ENDLESS {
         let intervals_apart = 2.0;

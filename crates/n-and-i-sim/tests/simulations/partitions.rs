@@ -29,7 +29,7 @@ fn planned(workers: usize, plan: Plan, every: f64) -> Scenario {
 }
 
 #[test]
-fn without_hand_offs_a_rolling_restart_is_served_through() {
+fn partitions_stay_mostly_served_in_a_rolling_restart_without_hand_offs() {
     for (workers, mean, least) in [(10, 0.85, 0.7), (30, 0.95, 0.85)] {
         let intervals_apart = 4.0;
         let scenario = planned(workers, Plan::RollingRestart, intervals_apart).with_standby(0.0);
@@ -41,7 +41,7 @@ fn without_hand_offs_a_rolling_restart_is_served_through() {
 }
 
 #[test]
-fn a_join_and_a_leave_move_only_what_they_must() {
+fn a_join_or_a_leave_loses_less_work_with_partitions_than_with_pairs() {
     for (workers, join, leave) in [(10, 0.13, 0.45), (30, 0.06, 0.2)] {
         let intervals_apart = 10.0;
         let scenario = planned(workers, Plan::JoinAndLeave, intervals_apart);
@@ -53,7 +53,7 @@ fn a_join_and_a_leave_move_only_what_they_must() {
 }
 
 #[test]
-fn a_lost_answer_costs_nothing() {
+fn a_lost_answer_pauses_no_work() {
     let faults = Faults::none().with(Fault::LostReply, 0.01);
     // One storm from the first settling to the end.
     let scenario = Scenario::new(10, faults).with_weather(1_000, 14).with_intervals(1_000);
@@ -63,7 +63,7 @@ fn a_lost_answer_costs_nothing() {
 
 #[test]
 #[ignore = "long search"]
-fn neighbours_may_register_in_any_order() {
+fn partitions_stay_served_in_a_group_too_large_for_pairs_to_settle() {
     let scenario = Scenario::new(3_000, Faults::none()).with_delay(Duration::from_millis(2));
     let scenario = scenario.with_intervals(30);
     let outcome = scenario.clone().with_partitions(256).run(1);
@@ -75,7 +75,7 @@ fn neighbours_may_register_in_any_order() {
 
 /// With real drivers. The full run has more partitions than workers, and fewer.
 #[test]
-fn a_worker_is_told_nothing_unless_its_partitions_change() {
+fn a_consumer_gets_no_change_unless_its_partitions_change() {
     let config = Config::new("feed-reader", Duration::from_secs(5)).unwrap();
     let config = config.with_partitions(12).unwrap();
     for plan in [Plan::RollingRestart, Plan::JoinAndLeave] {

@@ -43,7 +43,7 @@ fn holds_in(partitions: Option<i32>, scenario: &Scenario, Seeds(seeds): Seeds, w
 }
 
 #[test]
-fn one_seed_is_one_run() {
+fn a_seed_determines_the_run() {
     for partitions in WAYS {
         let scenario = Scenario::new(7, Faults::all()).with_intervals(short_or_full(80, 400));
         let scenario = scenario.with_partitions(partitions);
@@ -58,7 +58,7 @@ fn one_seed_is_one_run() {
 }
 
 #[test]
-fn a_calm_group_owns_everything_nearly_all_the_time() {
+fn a_group_without_faults_owns_every_task_nearly_all_the_time() {
     for partitions in WAYS {
         let scenario = Scenario::new(10, Faults::none()).with_intervals(short_or_full(400, 2000));
         let outcome = scenario.with_partitions(partitions).run(1);
@@ -84,7 +84,7 @@ fn a_lost_reply_costs_a_group_with_pairs_nothing() {
 }
 
 #[test]
-fn each_fault_alone() {
+fn the_guarantees_hold_under_each_fault_alone() {
     for &fault in Fault::ALL {
         for workers in short_or_full(vec![2], vec![1, 2, 5]) {
             // Often enough that a storm meets several.
@@ -108,7 +108,7 @@ fn each_fault_alone() {
 }
 
 #[test]
-fn everything_together() {
+fn the_guarantees_hold_under_all_faults_together() {
     let mut total = 0;
     for workers in [2, 3, 5, 10] {
         let scenario = Scenario::new(workers, Faults::all()).with_intervals(intervals());
@@ -122,7 +122,7 @@ fn everything_together() {
 }
 
 #[test]
-fn partitions_are_served_more_whatever_happens() {
+fn partitions_serve_more_work_than_pairs_under_all_faults() {
     let scenario = Scenario::new(5, Faults::all()).with_intervals(short_or_full(600, 5000));
     let [pairs, many, few] =
         WAYS.map(|way| scenario.clone().with_partitions(way).run(1).served_mean);
@@ -130,7 +130,7 @@ fn partitions_are_served_more_whatever_happens() {
 }
 
 #[test]
-fn lost_data_in_every_interval() {
+fn the_guarantees_hold_with_data_loss_in_every_interval() {
     for fault in [Fault::LoseOpen, Fault::LoseClosed, Fault::LoseGuard, Fault::Flush] {
         let faults = Faults::none().with(fault, 1.5).with(Fault::Crash, 0.1);
         holds(&Scenario::new(4, faults).with_intervals(intervals()), Seeds(20), fault.as_str());
@@ -138,7 +138,7 @@ fn lost_data_in_every_interval() {
 }
 
 #[test]
-fn clocks_that_step_while_gaps_differ_and_messages_are_slow() {
+fn the_guarantees_hold_under_clock_steps_with_mixed_gaps_and_slow_messages() {
     let faults = Faults::none()
         .with(Fault::ClockStep, 0.2)
         .with(Fault::SmallStep, 1.0)
@@ -157,7 +157,7 @@ fn clocks_that_step_while_gaps_differ_and_messages_are_slow() {
 }
 
 #[test]
-fn workers_that_know_only_the_counters() {
+fn the_guarantees_hold_beside_foreign_workers_that_use_only_the_counters() {
     let mut faults = Faults::none().with(Fault::Crash, 0.05).with(Fault::LostReply, 0.02);
     faults.foreign = 2;
     holds_in(
@@ -169,7 +169,7 @@ fn workers_that_know_only_the_counters() {
 }
 
 #[test]
-fn another_interval_while_nothing_is_lost() {
+fn the_guarantees_hold_with_mixed_intervals_if_the_guard_key_survives() {
     let mut faults = Faults::all().with(Fault::OtherInterval, 0.1);
     for loses in [Fault::Flush, Fault::LoseGuard, Fault::RestartEmpty, Fault::Rollback] {
         faults = faults.with(loses, 0.0);
@@ -184,7 +184,7 @@ fn another_interval_while_nothing_is_lost() {
 }
 
 #[test]
-fn a_clock_that_leaps_just_after_a_registration_while_somebody_joins() {
+fn the_guarantees_hold_if_the_clock_jumps_after_a_registration_during_a_join() {
     for mixed_gaps in [false, true] {
         let mut faults = Faults::none().with(Fault::LeapAndJoin, 0.3).with(Fault::Crash, 0.1);
         faults.mixed_gaps = mixed_gaps;
@@ -196,7 +196,7 @@ fn a_clock_that_leaps_just_after_a_registration_while_somebody_joins() {
 }
 
 #[test]
-fn everything_lost_just_after_another_interval_was_refused() {
+fn the_guarantees_hold_if_data_is_lost_just_after_another_interval_was_refused() {
     for workers in [1, 2, 4] {
         let faults = Faults::none().with(Fault::LostAfterRefusal, 0.3);
         let scenario =
@@ -206,7 +206,7 @@ fn everything_lost_just_after_another_interval_was_refused() {
 }
 
 #[test]
-fn a_round_trip_longer_than_the_gap() {
+fn round_trips_longer_than_the_gap_cost_availability_but_not_safety() {
     // Two round trips must fit into the gap, here 3 ms. If they do not, less and less is owned, but
     // never twice.
     let mut served = Vec::new();
@@ -224,7 +224,7 @@ fn a_round_trip_longer_than_the_gap() {
 }
 
 #[test]
-fn a_broken_promise_is_found() {
+fn faults_outside_the_guarantees_cause_a_detected_violation() {
     // The guarantees cover neither of these cases, and most seeds of each break exclusivity.
     // With pairs, a group has two lengths of interval while its guard is lost.
     let two_intervals = Faults::none().with(Fault::OtherInterval, 3.0).with(Fault::Flush, 0.15);

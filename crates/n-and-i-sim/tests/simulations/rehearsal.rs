@@ -112,7 +112,7 @@ fn all_weathers() -> [Faults; 3] {
 }
 
 #[test]
-fn who_asks_the_lease_never_writes_late_whatever_happens() {
+fn a_consumer_that_checks_its_lease_never_writes_late_under_any_fault() {
     for faults in all_weathers() {
         for partitioned in [false, true] {
             for seed in seeds(15) {
@@ -125,7 +125,7 @@ fn who_asks_the_lease_never_writes_late_whatever_happens() {
 }
 
 #[test]
-fn who_does_not_ask_is_found_out() {
+fn a_consumer_that_does_not_check_its_lease_is_caught() {
     let faults = Faults::none().with(Fault::LongStall, 0.2).with(Fault::ShortStall, 0.2);
     for partitioned in [false, true] {
         let late =
@@ -154,7 +154,7 @@ async fn watch(partition: Partition, time: Time, writers: Rc<RefCell<Writers>>) 
 }
 
 #[test]
-fn work_on_partitions_never_writes_late_whatever_happens() {
+fn partition_tasks_never_write_late_under_any_fault() {
     let config = config().with_partitions(i32::try_from(TASKS).unwrap()).unwrap();
     for faults in all_weathers() {
         for (seed, keeps_leases) in seeds(30).zip([true, true, false].into_iter().cycle()) {
@@ -184,7 +184,7 @@ fn work_on_partitions_never_writes_late_whatever_happens() {
 }
 
 #[test]
-fn one_seed_is_one_run() {
+fn a_seed_determines_the_run() {
     let partitioned = true;
     let rehearse = |seed| rehearse(&Faults::all(), partitioned, seed, Consumer::Careful);
     let (first, again) = (rehearse(3), rehearse(3));
@@ -195,7 +195,7 @@ fn one_seed_is_one_run() {
 }
 
 #[test]
-fn a_calm_group_works_all_the_time() {
+fn a_group_without_faults_works_all_the_time() {
     for partitioned in [false, true] {
         let seed = 1;
         let (writers, _) = rehearse(&Faults::none(), partitioned, seed, Consumer::Careful);
@@ -209,7 +209,7 @@ fn a_calm_group_works_all_the_time() {
 }
 
 #[test]
-fn who_leaves_gets_a_last_change_and_time_to_use_it() {
+fn a_leaving_worker_gets_a_last_change_and_its_whole_drain_window() {
     let drained = Rc::new(RefCell::new(Vec::new()));
     let faults = Faults::none().with(Fault::Leave, 0.2);
     let rehearsal =
@@ -233,7 +233,7 @@ fn who_leaves_gets_a_last_change_and_time_to_use_it() {
 }
 
 #[test]
-fn a_clock_that_leaps_is_rehearsed_too() {
+fn a_rehearsal_injects_server_clock_jumps() {
     let faults = Faults::only(Fault::LeapAndJoin);
     let scenario = Scenario::new(2, faults).with_intervals(400);
     let rehearsal = scenario.rehearse(&config(), 1, |mut member| async move {
@@ -245,7 +245,7 @@ fn a_clock_that_leaps_is_rehearsed_too() {
 }
 
 #[test]
-fn a_consumer_that_returns_is_gone_and_one_that_spins_is_found() {
+fn a_consumer_that_returns_ends_its_worker_and_a_busy_loop_is_caught() {
     let started = RefCell::new(0);
     let faults = Faults::none();
     // Whoever is missing when a storm ends is started again.
@@ -292,7 +292,7 @@ fn a_consumer_that_panics_ends_the_run_and_the_trace_says_why() {
 
 /// Looks at the changes first, as most loops do.
 #[test]
-fn who_waits_for_changes_first_may_still_act_before_they_come() {
+fn a_consumer_that_polls_changes_first_can_still_hold_an_expired_lease() {
     let dead = Rc::new(RefCell::new(0));
     let faults = Faults::none().with(Fault::LongStall, 0.3);
     Scenario::new(3, faults).with_intervals(500).rehearse(&config(), 1, |mut member| {

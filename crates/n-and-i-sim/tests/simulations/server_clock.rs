@@ -52,7 +52,7 @@ fn owned(micros: u64) -> usize {
 }
 
 #[test]
-fn a_clock_that_is_corrected_slowly_costs_nothing_and_one_that_is_corrected_quickly_all_work() {
+fn slow_server_clock_slew_pauses_no_work_and_fast_slew_pauses_all_work() {
     assert_eq!([990, 1_010].map(owned), [TIMES[1] * TASKS; 2]);
     // As quickly as chrony does it by default.
     assert_eq!(owned(1_083), 0);

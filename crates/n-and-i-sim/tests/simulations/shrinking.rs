@@ -20,7 +20,7 @@ proptest! {
     #![proptest_config(config(short_or_full(16, 768)))]
 
     #[test]
-    fn no_mix_of_faults_breaks_the_promise(
+    fn no_mix_of_faults_causes_an_ownership_conflict(
         faults in any_faults(),
         partitions in proptest::option::of(1..100),
         workers in 1_usize..6,

@@ -100,7 +100,7 @@ fn spans_tile_the_life_of_each_worker() {
 }
 
 #[test]
-fn no_two_own_one_task_at_one_time_and_the_curve_counts_them() {
+fn no_task_has_two_owners_and_the_served_curve_matches_the_spans() {
     for (group, seed) in groups() {
         let (timeline, partitions) = (timeline(&group, seed), group.partitions());
         assert_eq!(timeline.served[0].0, 0);
@@ -133,7 +133,7 @@ fn no_two_own_one_task_at_one_time_and_the_curve_counts_them() {
 
 #[test]
 #[expect(clippy::cast_precision_loss, reason = "small numbers")]
-fn the_curve_has_the_mean_of_the_outcome() {
+fn the_mean_of_the_served_curve_matches_the_outcome() {
     for (group, seed) in groups() {
         let group = group.with_intervals(INTERVALS).allow_unsettled().with_timeline(0..INTERVALS);
         let outcome = group.run(seed);
@@ -153,7 +153,7 @@ fn the_curve_has_the_mean_of_the_outcome() {
 }
 
 #[test]
-fn a_timeline_changes_nothing_and_is_only_there_if_asked_for() {
+fn a_timeline_is_opt_in_and_does_not_change_the_run() {
     let group = Scenario::new(5, Faults::all()).with_intervals(200);
     let mut with = group.clone().with_timeline(0..200).trace(7);
     let without = group.trace(7);
@@ -162,7 +162,7 @@ fn a_timeline_changes_nothing_and_is_only_there_if_asked_for() {
 }
 
 #[test]
-fn a_window_is_cut_out_of_the_whole() {
+fn a_timeline_of_a_window_is_a_slice_of_the_whole_timeline() {
     let group = Scenario::new(4, Faults::all()).with_intervals(INTERVALS);
     let of = |window| group.clone().with_timeline(window).run(5).timeline.unwrap();
     let (all, part) = (of(0..INTERVALS), of(20..30));
@@ -191,7 +191,7 @@ fn a_window_is_cut_out_of_the_whole() {
 }
 
 #[test]
-fn registrations_and_faults_are_those_that_were_counted() {
+fn the_timeline_lists_every_registration_and_fault_that_the_outcome_counts() {
     for seed in 1..=5 {
         let group = Scenario::new(6, Faults::all()).with_intervals(INTERVALS);
         let outcome = group.with_timeline(0..INTERVALS).run(seed);
@@ -227,7 +227,7 @@ fn boundaries_are_an_interval_apart_unless_the_clock_steps() {
 }
 
 #[test]
-fn one_joins_and_one_is_replaced_and_one_in_the_middle_crashes() {
+fn the_one_of_each_plan_runs_a_join_a_restart_and_a_crash() {
     for workers in [1, 2, 5] {
         let group = Scenario::new(workers, Faults::none()).with_plan(Plan::OneOfEach, 25.0);
         let group = group.expect("a good distance").with_intervals(INTERVALS);

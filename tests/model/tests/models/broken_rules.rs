@@ -38,7 +38,7 @@ fn one_more() -> Setup {
 
 #[test]
 #[ignore = "exhaustive model"]
-fn rule_2_what_is_owned_belongs_to_the_older_pair_too() {
+fn rule_2_ignoring_the_older_pair_gives_two_owners() {
     for setup in [one_crash(), partitioned(one_crash())] {
         missed(setup, BrokenRule::ServeNewest, LeaseModel::EXCLUSIVE);
     }
@@ -46,14 +46,14 @@ fn rule_2_what_is_owned_belongs_to_the_older_pair_too() {
 
 #[test]
 #[ignore = "exhaustive model"]
-fn rule_2_what_is_owned_belongs_to_the_newer_pair_too() {
+fn rule_2_ignoring_the_newer_pair_breaks_exclusivity() {
     missed(one_crash(), BrokenRule::ServePrevious, LeaseModel::EXCLUSIVE);
     missed(partitioned(one_more()), BrokenRule::ServePrevious, LeaseModel::DRAINED);
 }
 
 #[test]
 #[ignore = "exhaustive model"]
-fn a_token_is_that_of_the_grant() {
+fn keeping_the_token_of_the_first_lease_breaks_fencing() {
     for setup in [one_crash(), partitioned(one_crash())] {
         missed(setup, BrokenRule::StaleToken, LeaseModel::FENCED);
     }
@@ -61,7 +61,7 @@ fn a_token_is_that_of_the_grant() {
 
 #[test]
 #[ignore = "exhaustive model"]
-fn rule_3_a_lease_has_a_cap() {
+fn rule_3_using_a_lease_past_its_cap_gives_two_owners() {
     missed(
         with_fault_budget(2, &[Fault::Stall]),
         BrokenRule::StretchedLease,
@@ -71,7 +71,7 @@ fn rule_3_a_lease_has_a_cap() {
 
 #[test]
 #[ignore = "exhaustive model"]
-fn rule_3_a_lease_is_counted_from_the_request() {
+fn rule_3_timing_a_lease_from_the_reply_gives_two_owners() {
     let mut setup = with_fault_budget(3, &[Fault::LateRequest, Fault::LateReply, Fault::Stall]);
     (setup.gaps, setup.delays) = (vec![0.45, 0.02, 0.2], vec![120, 290, 410]);
     missed(setup, BrokenRule::ReplyAnchor, LeaseModel::EXCLUSIVE);
@@ -79,7 +79,7 @@ fn rule_3_a_lease_is_counted_from_the_request() {
 
 #[test]
 #[ignore = "exhaustive model"]
-fn rule_5_expiry_is_a_matter_of_the_clock() {
+fn rule_5_ignoring_the_lease_deadline_gives_two_owners() {
     missed(
         with_fault_budget(2, &[Fault::Stall]),
         BrokenRule::IgnoreLeaseEnd,
@@ -89,21 +89,21 @@ fn rule_5_expiry_is_a_matter_of_the_clock() {
 
 #[test]
 #[ignore = "exhaustive model"]
-fn rule_7_a_repeat_is_not_counted_again() {
+fn rule_7_counting_a_repeated_registration_twice_pauses_a_worker() {
     let setup = Setup { delays: vec![50], ..with_fault_budget(1, &[Fault::Reset]) };
     missed(setup, BrokenRule::BlindRepeat, LeaseModel::UNINTERRUPTED);
 }
 
 #[test]
 #[ignore = "exhaustive model"]
-fn rule_7_a_repeat_under_another_stamp_is_counted_again() {
+fn rule_7_reusing_an_index_under_another_stamp_gives_two_owners() {
     let setup = Setup { aftermath: 3, ..one_more() };
     missed(setup, BrokenRule::StaleReceipt, LeaseModel::EXCLUSIVE);
 }
 
 #[test]
 #[ignore = "exhaustive model"]
-fn rule_8_a_recreated_counter_has_another_stamp() {
+fn rule_8_keeping_the_stamp_of_a_recreated_counter_gives_two_owners() {
     missed(
         with_fault_budget(2, &[Fault::LoseOpen]),
         BrokenRule::ConstantStamp,
@@ -113,13 +113,13 @@ fn rule_8_a_recreated_counter_has_another_stamp() {
 
 #[test]
 #[ignore = "exhaustive model"]
-fn rule_8_a_server_that_takes_over_has_another_name() {
+fn rule_8_keeping_the_server_identity_in_a_failover_gives_two_owners() {
     missed(with_fault_budget(2, &[Fault::RollBack]), BrokenRule::SameServer, LeaseModel::EXCLUSIVE);
 }
 
 #[test]
 #[ignore = "exhaustive model"]
-fn a_drain_deadline_is_no_later_than_it_must_be() {
+fn working_past_the_drain_deadline_overlaps_the_next_owner() {
     let mut setup = with_fault_budget(1, &[Fault::Stall, Fault::Leave]);
     // The first turn is little more than the gap from the start of the interval.
     (setup.gaps, setup.delays) = (vec![0.3; 3], vec![100, 200]);
@@ -131,13 +131,13 @@ fn a_drain_deadline_is_no_later_than_it_must_be() {
 
 #[test]
 #[ignore = "exhaustive model"]
-fn a_drain_deadline_is_that_of_the_lease_before() {
+fn draining_until_the_deadline_of_the_new_lease_overlaps_the_next_owner() {
     missed(partitioned(one_more()), BrokenRule::NewDrain, LeaseModel::DRAINED);
 }
 
 #[test]
 #[ignore = "exhaustive model"]
-fn a_deadline_that_was_handled_is_over() {
+fn waking_with_a_stale_time_leaves_the_machine_without_a_future_deadline() {
     missed(with_fault_budget(0, &[]), BrokenRule::StaleReading, LeaseModel::AWAKE);
 }
 
@@ -154,7 +154,7 @@ fn one_hand_off() -> Setup {
 
 #[test]
 #[ignore = "exhaustive model"]
-fn a_place_is_left_when_all_work_is_finished() {
+fn handing_off_before_the_drain_ends_overlaps_the_successor() {
     missed(one_hand_off(), BrokenRule::UndrainedPlace, LeaseModel::DRAINED);
 }
 
@@ -162,7 +162,7 @@ fn a_place_is_left_when_all_work_is_finished() {
 /// lease.
 #[test]
 #[ignore = "exhaustive model"]
-fn a_successor_has_a_greater_token() {
+fn hiding_the_predecessors_stage_from_a_successor_breaks_fencing() {
     let setup = Setup { running: 1, starts: 2, intervals: 5, starts_every: 500, ..one_hand_off() };
     missed(setup, BrokenRule::UnknownStage, LeaseModel::FENCED);
 }

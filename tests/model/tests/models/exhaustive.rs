@@ -36,7 +36,7 @@ fn check_min_states_without_and_with_keys(
 
 #[test]
 #[ignore = "exhaustive model"]
-fn a_settled_group_under_any_two_faults() {
+fn a_stable_group_is_safe_under_any_two_faults() {
     let mut setup = Setup::new("settled, any two faults", 2, &Fault::ALL);
     if is_large() {
         let without_keys = MinStates { pairs: 5_800_000, partitions: 4_000_000 };
@@ -53,7 +53,7 @@ fn a_settled_group_under_any_two_faults() {
 
 #[test]
 #[ignore = "exhaustive model"]
-fn a_newcomer_under_any_fault() {
+fn a_join_is_safe_under_any_fault() {
     let mut setup = Setup::new("newcomer, any fault", 1, &Fault::ALL);
     setup.running = 2;
     setup.starts_every = 200;
@@ -69,7 +69,7 @@ fn a_newcomer_under_any_fault() {
 
 #[test]
 #[ignore = "exhaustive model"]
-fn faults_while_a_newcomer_changes_all_shares() {
+fn a_join_that_changes_all_shares_is_safe_under_two_faults() {
     let faults = [Fault::Stall, Fault::Crash, Fault::LateReply];
     let mut setup = Setup::new("newcomer, two faults meanwhile", 2, &faults);
     (setup.running, setup.starts_every, setup.intervals) = (2, 500, 4);
@@ -84,7 +84,7 @@ fn faults_while_a_newcomer_changes_all_shares() {
 
 #[test]
 #[ignore = "exhaustive model"]
-fn a_group_that_starts_from_nothing() {
+fn a_cold_start_is_safe() {
     let mut setup = Setup::new("from nothing", 0, &[]);
     (setup.running, setup.starts, setup.starts_every) = (0, 3, 100);
     (setup.intervals, setup.aftermath) = (3, 3);
@@ -98,7 +98,7 @@ fn a_group_that_starts_from_nothing() {
 
 #[test]
 #[ignore = "exhaustive model"]
-fn whoever_comes_or_goes_all_is_owned_again() {
+fn every_task_is_owned_again_after_joins_leaves_and_crashes() {
     let mut setup = Setup::new("come and go", 2, &[Fault::Crash, Fault::Leave]);
     (setup.starts_every, setup.aftermath) = (200, 5);
     if is_large() {
@@ -109,7 +109,7 @@ fn whoever_comes_or_goes_all_is_owned_again() {
 
 #[test]
 #[ignore = "exhaustive model"]
-fn workers_with_different_gaps_and_slow_messages() {
+fn workers_with_different_gaps_are_safe_under_slow_messages() {
     let faults = [Fault::LateReply, Fault::LateRequest, Fault::Stall];
     let mut setup = Setup::new("different gaps, three delays", 3, &faults);
     (setup.gaps, setup.starts) = (vec![0.45, 0.02, 0.2], 0);
@@ -124,7 +124,7 @@ fn workers_with_different_gaps_and_slow_messages() {
 
 #[test]
 #[ignore = "exhaustive model"]
-fn a_server_that_loses_data_three_times() {
+fn a_group_is_safe_if_the_server_loses_data_three_times() {
     let faults = [Fault::LoseOpen, Fault::LoseClosed, Fault::LoseGuard, Fault::RollBack];
     let mut setup = Setup::new("three losses of data", 3, &faults);
     if is_large() {
@@ -138,7 +138,7 @@ fn a_server_that_loses_data_three_times() {
 
 #[test]
 #[ignore = "exhaustive model"]
-fn a_server_whose_clock_steps_twice() {
+fn a_group_is_safe_if_the_server_clock_steps_twice() {
     let mut setup = Setup::new("two steps of the clock", 2, &[Fault::ClockStep]);
     setup.starts_every = 100;
     setup.steps = vec![-2_000, -1_000, -300, -50, -40, 40, 50, 300, 1_000, 2_000];
@@ -153,7 +153,7 @@ fn a_server_whose_clock_steps_twice() {
 
 #[test]
 #[ignore = "exhaustive model"]
-fn two_workers_under_any_three_faults() {
+fn two_workers_are_safe_under_any_two_faults_or_three_in_the_large_model() {
     let mut setup = Setup::new("two workers, any three faults", 3, &Fault::ALL);
     (setup.gaps, setup.running) = (vec![0.2; 2], 2);
     (setup.intervals, setup.aftermath) = (2, 3);
@@ -169,7 +169,7 @@ fn two_workers_under_any_three_faults() {
 /// One of two workers is to leave, and a third stands by to take its place.
 #[test]
 #[ignore = "exhaustive model"]
-fn a_hand_off_under_any_other_fault() {
+fn a_hand_off_is_safe_under_any_other_fault() {
     let faults: Vec<_> = Fault::ALL.into_iter().chain([Fault::HandOver]).collect();
     let mut setup = Setup::new("hand-off, any other fault", 2, &faults);
     (setup.running, setup.standby, setup.starts_every) = (2, 1_000, 500);
@@ -185,7 +185,7 @@ fn a_hand_off_under_any_other_fault() {
 /// The delays let a first copy arrive after its repeat, before or after the next worker's turn.
 #[test]
 #[ignore = "exhaustive model"]
-fn three_resets_pause_nobody() {
+fn three_connection_resets_pause_no_worker() {
     let mut setup = Setup::new("three resets", 3, &[Fault::Reset]);
     (setup.starts, setup.intervals) = (0, 2);
     setup.delays = vec![10, 150];
@@ -195,7 +195,7 @@ fn three_resets_pause_nobody() {
 /// The first worker is a released one. The delays also carry a first copy into the next interval.
 #[test]
 #[ignore = "exhaustive model"]
-fn repeats_while_the_server_loses_data_or_steps_its_clock() {
+fn repeated_registrations_are_safe_under_data_loss_and_clock_steps() {
     let faults =
         [Fault::Reset, Fault::LoseOpen, Fault::LoseGuard, Fault::RollBack, Fault::ClockStep];
     let mut setup = Setup::new("repeats, a released worker, server faults", 3, &faults);

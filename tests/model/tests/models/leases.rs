@@ -8,7 +8,7 @@ const GROUP: LeasedPartitions =
 
 #[test]
 #[ignore = "exhaustive model"]
-fn two_workers_under_any_two_faults() {
+fn two_workers_that_lease_partitions_are_safe_under_any_two_faults() {
     let is_large = std::env::var("MODEL").is_ok_and(|size| size == "large");
     let group = if is_large { LeasedPartitions { quarters: 9, ..GROUP } } else { GROUP };
     let states = check_leases(group).unwrap_or_else(|broken| panic!("{broken}"));
@@ -16,7 +16,7 @@ fn two_workers_under_any_two_faults() {
 }
 
 #[test]
-fn a_worker_that_returns_what_it_works_on_is_found() {
+fn releasing_a_partition_while_working_on_it_gives_two_owners() {
     let group = LeasedPartitions { budget: 1, is_broken: true, ..GROUP };
     let broken = check_leases(group).expect_err("two workers work on one partition");
     assert!(broken.contains("no partition has two owners"), "{broken}");

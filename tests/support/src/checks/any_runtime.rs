@@ -30,12 +30,12 @@ pub trait AnyRuntime {
 macro_rules! any_runtime {
     ($runtime:ty) => {
         $crate::any_runtime!($runtime:
-            a_stopped_worker_hands_over_one_last_idle_change_and_its_lease_is_dead
+            a_stopped_worker_yields_a_last_idle_change_and_its_lease_ends
             the_run_loop_drops_work_that_outlasts_its_drain_window
             a_worker_whose_stream_is_dropped_registers_no_more
             a_consumer_that_panics_ends_its_own_worker_only
             a_registry_that_panics_ends_its_own_worker_only
-            a_consumer_that_blocks_a_thread_of_its_own_does_not_matter_to_others
+            a_consumer_that_blocks_its_own_thread_does_not_affect_other_workers
             the_consumer_may_live_on_any_thread
             a_singleton_is_handed_over
             tasks_follow_their_source
@@ -67,7 +67,7 @@ fn join<T: AnyRuntime>(members: &mut Members, registry: &MemoryRegistry, config:
     worker
 }
 
-pub fn a_stopped_worker_hands_over_one_last_idle_change_and_its_lease_is_dead<T: AnyRuntime>() {
+pub fn a_stopped_worker_yields_a_last_idle_change_and_its_lease_ends<T: AnyRuntime>() {
     let mut peers = T::discover(MemoryRegistry::new(), config());
     let held = lease(&mut peers);
     assert!(held.owns(7));
@@ -146,7 +146,7 @@ pub fn a_registry_that_panics_ends_its_own_worker_only<T: AnyRuntime>() {
     lease(&mut sound);
 }
 
-pub fn a_consumer_that_blocks_a_thread_of_its_own_does_not_matter_to_others<T: AnyRuntime>() {
+pub fn a_consumer_that_blocks_its_own_thread_does_not_affect_other_workers<T: AnyRuntime>() {
     let (registry, config) = (MemoryRegistry::new(), config());
     let mut members = Members::new();
     let other = join::<T>(&mut members, &registry, &config);

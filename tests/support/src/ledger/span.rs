@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kept_promise_passes() {
+    fn exclusive_spans_with_rising_tokens_pass_the_check() {
         Span::check(&[
             span(0, (0, 1), 1, 0, 15),
             span(1, (0, 1), 2, 15, 20),
@@ -84,13 +84,13 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "two owners")]
-    fn a_task_that_two_counts_have_in_common_is_found() {
+    fn an_overlap_between_pairs_of_different_counts_is_found() {
         Span::check(&[span(0, (1, 4), 1, 0, 10), span(1, (3, 6), 2, 5, 20)]);
     }
 
     #[test]
     #[should_panic(expected = "tokens do not rise")]
-    fn an_equal_token_is_found() {
+    fn a_token_reused_by_the_next_owner_is_found() {
         Span::check(&[span(0, (0, 1), 2, 0, 10), span(1, (0, 1), 2, 15, 20)]);
     }
 }

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_claim_at_the_same_time_get_different_ports() {
+    fn concurrent_claims_get_different_ports() {
         // Each port holds a socket, and a shell on macOS allows only 256 open files.
         let claims = |_| thread::spawn(|| (0..16).map(|_| Port::claim()).collect::<Vec<_>>());
         let threads: Vec<_> = (0..8).map(claims).collect();

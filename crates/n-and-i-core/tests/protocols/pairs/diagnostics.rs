@@ -93,7 +93,7 @@ fn expired(interval: u64, After(after): After) -> Diagnostic {
 }
 
 #[test]
-fn replies() {
+fn each_kind_of_reply_reports_its_diagnostics() {
     check(
         "first reply",
         started(),
@@ -158,7 +158,7 @@ fn replies() {
 }
 
 #[test]
-fn expiries() {
+fn an_expiry_is_reported_with_the_time_since_the_last_answer() {
     check(
         "before the first reply nothing is held",
         started(),
@@ -229,7 +229,7 @@ fn expiries() {
 }
 
 #[test]
-fn failures() {
+fn a_failed_registration_is_reported_with_its_attempt_and_retry_delay() {
     check(
         "not executed",
         Worker::settled(),
@@ -285,7 +285,7 @@ fn failures() {
 }
 
 #[test]
-fn steps_of_the_server_clock() {
+fn a_server_clock_step_is_reported_with_its_size() {
     check(
         "forwards",
         Worker::settled(),
@@ -328,7 +328,7 @@ fn steps_of_the_server_clock() {
 }
 
 #[test]
-fn stopping() {
+fn stopping_reports_no_diagnostic() {
     let stop = |worker: &mut Worker| worker.stop(at(2_600));
     check("with a lease", Worker::settled(), stop, []);
     check("without a lease", aspirant(), stop, []);

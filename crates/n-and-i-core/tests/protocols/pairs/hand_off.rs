@@ -82,7 +82,7 @@ fn a_stopped_worker_ignores_a_late_report_of_its_drain() {
 }
 
 #[test]
-fn a_worker_that_nobody_awaits_goes_on_to_its_next_registration_if_that_is_near() {
+fn a_leaving_worker_without_a_standby_works_until_its_next_registration_if_near() {
     assert_eq!(leaving_at(2_900, NOT_AWAITED).take_changes_in_words(), ["Stopped"], "it is far");
     assert_eq!(leaving_at(3_100, AWAITED).take_changes_in_words(), ["Stopped"], "it is awaited");
     let mut worker = leaving_at(3_100, NOT_AWAITED);
@@ -102,7 +102,7 @@ fn a_worker_that_nobody_awaits_goes_on_to_its_next_registration_if_that_is_near(
 }
 
 #[test]
-fn without_an_announced_stop_it_drains_at_once_and_still_leaves_its_place() {
+fn a_worker_without_an_announced_stop_drains_at_once_and_still_leaves_its_place() {
     let mut worker = Worker::settled();
     worker.machine = worker.machine.with_announced_stop(false);
     worker.input_at(3_100, Machine::handle_leave);
@@ -113,7 +113,7 @@ fn without_an_announced_stop_it_drains_at_once_and_still_leaves_its_place() {
 }
 
 #[test]
-fn a_worker_leaves_no_place_that_it_is_not_sure_of() {
+fn a_worker_hands_off_no_place_while_its_registration_or_the_clock_is_in_doubt() {
     let mut starting = Worker::start_at(400);
     starting.input_at(500, Machine::handle_leave);
     assert!(starting.machine.is_stopped(), "it owns nothing");
@@ -166,7 +166,7 @@ fn ask_in_vain(worker: &mut Worker, attempt: AttemptId, now: u64) -> (Instant, A
 }
 
 #[test]
-fn a_successor_that_knows_the_clock_goes_on_at_once() {
+fn a_successor_that_knows_the_server_clock_takes_over_at_once() {
     let (mut worker, attempt) = standby_from(2_500);
     let (_, attempt) = ask_in_vain(&mut worker, attempt, 2_510);
     worker.answer_at(2_580, attempt, place());
@@ -241,7 +241,7 @@ fn a_takeover_does_not_cancel_the_wait_after_a_clock_step() {
 }
 
 #[test]
-fn the_token_of_a_successor_is_greater() {
+fn a_successor_gets_a_greater_token_than_its_predecessor() {
     let (mut worker, attempt) = standby_from(2_500);
     let (_, attempt) = ask_in_vain(&mut worker, attempt, 2_510);
     let News::Place { worker: id, place } = place() else { unreachable!() };
@@ -280,7 +280,7 @@ fn a_worker_that_need_not_stand_by_registers() {
 }
 
 #[test]
-fn a_question_that_is_not_answered_is_asked_again_until_patience_ends() {
+fn an_unanswered_hand_off_request_is_retried_until_the_standby_timeout() {
     let (mut worker, _) = standby_from(2_500);
     let mut questions = 1;
     while !worker.take().iter().any(|output| {
@@ -299,7 +299,7 @@ fn a_question_that_is_not_answered_is_asked_again_until_patience_ends() {
 }
 
 #[test]
-fn a_hung_registration_does_not_delay_the_end() {
+fn a_hung_registration_does_not_delay_a_shutdown() {
     let mut worker = leaving_at(3_000, NOT_AWAITED);
     worker.register(counted(1, 3));
     assert_eq!(worker.take_changes_in_words(), ["Stopped"]);
@@ -310,7 +310,7 @@ fn a_hung_registration_does_not_delay_the_end() {
 }
 
 #[test]
-fn a_hung_announcement_delays_the_end_by_a_quarter_of_an_interval() {
+fn a_hung_announcement_delays_a_shutdown_by_a_quarter_of_an_interval() {
     let mut worker = Worker::settled();
     worker.input_at(2_600, Machine::handle_leave);
     worker.sleep_until(2_849);

@@ -43,7 +43,7 @@ fn a_job_begins_only_under_a_live_lease_on_its_task() {
 }
 
 #[test]
-fn renewals_extend_a_job_that_never_asked() {
+fn renewals_extend_a_job_that_never_checked_its_deadline() {
     let mut worker = Worker::settled();
     let mut job = begin(&worker, 4);
     assert_eq!(deadline(&worker, &mut job.clone()), 3_925);

@@ -47,7 +47,7 @@ proptest! {
 
     /// The timing of polls affects the outputs, but never the state.
     #[test]
-    fn draining_late_or_never_changes_nothing(
+    fn polling_outputs_late_or_never_does_not_change_the_state(
         timing in any_timing(),
         steps in sequence((any_step(), any::<bool>())),
     ) {
@@ -79,7 +79,7 @@ proptest! {
     /// When no reply comes, one late wake-up has the same effect as a wake-up at each deadline,
     /// except that fewer registrations are attempted.
     #[test]
-    fn no_deadline_is_missed_by_sleeping_through_it(
+    fn one_late_wake_up_handles_every_missed_deadline(
         timing in any_timing(),
         steps in sequence(cycle()),
         silence in 0_u32..4_000,
@@ -107,7 +107,7 @@ proptest! {
     /// If an answer arrives after a deadline that was not handled yet, the machine behaves as if it
     /// had handled the deadline first.
     #[test]
-    fn an_answer_does_not_overtake_a_deadline(
+    fn an_overdue_deadline_is_handled_before_a_later_answer(
         timing in any_timing(),
         steps in sequence(cycle()),
         late in 0_u32..1_000,
@@ -194,7 +194,7 @@ proptest! {
 /// The embedder's clock must not go back. If it does, the machine treats the reply as if it had
 /// arrived when the request was sent.
 #[test]
-fn a_reply_cannot_be_older_than_its_request() {
+fn a_reply_dated_before_its_request_counts_as_arriving_when_the_request_was_sent() {
     let timing = Timing::new(Duration::from_secs(1), Timing::DEFAULT_GAP).expect("in bounds");
     let at = ServerTime::from_micros(100_400_000);
     let reply =
@@ -210,7 +210,7 @@ fn a_reply_cannot_be_older_than_its_request() {
 
 /// Checks that the random inputs reach the states that the properties above are about.
 #[test]
-fn random_inputs_lead_everywhere() {
+fn random_inputs_reach_a_lease_and_each_way_of_losing_it() {
     let mut runner = TestRunner::deterministic();
     let mut seen = [0; 5];
     for _ in 0..1024 {

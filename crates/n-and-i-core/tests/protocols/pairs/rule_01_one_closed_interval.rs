@@ -14,7 +14,7 @@ struct Case {
 }
 
 #[test]
-fn a_pair_is_the_held_index_and_the_count_of_the_interval_it_is_from() {
+fn a_pair_combines_the_held_index_with_the_final_count_of_the_same_interval() {
     let normal = Case {
         name: "",
         start: 400,
@@ -74,7 +74,7 @@ fn a_pair_is_the_held_index_and_the_count_of_the_interval_it_is_from() {
 
 /// The legacy protocol may have given the worker's earlier index to another worker.
 #[test]
-fn a_kept_index_replaces_the_held_one() {
+fn an_index_that_a_reply_marks_as_kept_replaces_the_held_index() {
     let mut worker = Worker::start_at(400);
     worker.register(counted(1, None));
     worker.await_request();

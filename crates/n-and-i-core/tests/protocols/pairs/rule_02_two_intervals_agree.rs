@@ -3,7 +3,7 @@
 use super::support::{Counted, Worker, counted};
 
 #[test]
-fn what_two_intervals_in_a_row_give_is_owned() {
+fn a_worker_owns_the_tasks_common_to_its_last_two_pairs() {
     let (one, three, four) = (counted(1, None), counted(1, 3), counted(1, 4));
     let (five, other) = (counted(1, 5), counted(0, 3));
     let cases: [(&str, &[Counted], &[&str]); 9] = [
@@ -64,7 +64,7 @@ fn what_two_intervals_in_a_row_give_is_owned() {
 }
 
 #[test]
-fn a_lease_on_two_pairs_ends_like_any_other() {
+fn a_lease_on_two_pairs_expires_without_a_renewal() {
     let mut worker = Worker::settled();
     worker.register(counted(1, 4));
     assert_eq!(worker.lease_in_words(), "1 of 4 and 1 of 3 since 103 until 4625");

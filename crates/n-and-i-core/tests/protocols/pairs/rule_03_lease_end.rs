@@ -74,7 +74,7 @@ fn capped() -> Worker {
 }
 
 #[test]
-fn what_is_held_outlives_a_capped_lease_until_the_deadline_of_the_slot() {
+fn a_reply_before_the_slot_deadline_restores_a_capped_lease_that_has_ended() {
     // The next request is sent at 3,540.
     let cases: [(&str, Counted, &[&str]); 4] = [
         ("in time", counted(1, 3).inward(159), &[]),
@@ -101,7 +101,7 @@ fn what_is_held_outlives_a_capped_lease_until_the_deadline_of_the_slot() {
 /// The reason for the expiry must not depend on when the machine is woken. Otherwise a stalled
 /// process would report another reason than one that wakes on time.
 #[test]
-fn a_capped_lease_ends_for_the_same_reason_however_late_that_is_noticed() {
+fn a_capped_lease_ends_for_the_same_reason_however_late_the_machine_wakes() {
     // The lease ends at 3,700. The next turn is after that (3,750), at that moment, or before it
     // (3,540), depending on the case.
     let joined = |index| {
@@ -135,14 +135,14 @@ fn a_capped_lease_ends_for_the_same_reason_however_late_that_is_noticed() {
 }
 
 #[test]
-fn a_lease_granted_again_counts_from_its_own_request() {
+fn a_lease_granted_again_is_timed_from_its_own_request() {
     let mut worker = capped();
     worker.register(counted(1, 3).inward(170));
     assert_eq!(worker.lease_in_words(), "1 of 3 since 103 until 4740");
 }
 
 #[test]
-fn work_may_be_finished_until_nobody_can_have_been_handed_it() {
+fn the_drain_window_closes_before_another_worker_can_own_the_tasks() {
     // The request of stage 102 was sent at 2,500. The drain window closes when interval 104 starts,
     // at 4,000, but is capped at 1,425 ms after the request (1.5 intervals minus drift). After a
     // step of the server's clock, a newcomer may own tasks that soon.

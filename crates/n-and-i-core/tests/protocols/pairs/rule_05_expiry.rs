@@ -9,7 +9,7 @@ use super::support::{Worker, at, changes_in_words, counted, implied, millis, ser
 type Happens = dyn Fn(&mut Worker);
 
 #[test]
-fn whatever_keeps_a_lease_from_being_renewed_ends_it_at_the_same_time() {
+fn a_lease_expires_at_the_same_time_however_its_renewal_fails() {
     // The lease ends at 3,700, the registration is due at 3,500.
     let cases: [(&str, &Happens); 4] = [
         ("hangs", &|_| {}),
@@ -48,7 +48,7 @@ fn a_reply_handled_at_the_deadline_is_too_late() {
 }
 
 #[test]
-fn a_worker_that_expired_stands_as_after_a_restart() {
+fn an_expired_worker_regains_a_lease_exactly_like_a_restarted_worker() {
     let mut expired = Worker::settled();
     for _ in 0..3 {
         expired.fail_after(10, Failure::NotExecuted);
@@ -71,7 +71,7 @@ fn a_worker_that_expired_stands_as_after_a_restart() {
 }
 
 #[test]
-fn a_reply_can_be_so_late_that_what_it_gives_is_over() {
+fn the_index_from_a_reply_after_its_deadline_gives_no_pair() {
     // Sent at 400, counted at 980: the turn of 1 of 3 is at 1,500 by the server's clock, and
     // counted from the request the deadline is 400 + 520 + 200.
     let mut worker = Worker::start_at(400);

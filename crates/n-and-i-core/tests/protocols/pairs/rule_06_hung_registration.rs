@@ -6,7 +6,7 @@ use n_and_i_core::{Diagnostic, Failure, Output, Rejected, ServerTime};
 use super::support::{Counted, INTERVAL, Worker, at, counted, just_before, millis, server};
 
 #[test]
-fn a_registration_is_given_up_after_exactly_one_interval() {
+fn a_registration_times_out_after_exactly_one_interval() {
     let mut worker = Worker::start_at(400);
     worker.take();
     let hung = worker.request;
@@ -32,7 +32,7 @@ fn a_registration_is_given_up_after_exactly_one_interval() {
 }
 
 #[test]
-fn a_registration_is_never_waited_for_for_good() {
+fn hung_registrations_are_retried_every_interval() {
     let mut worker = Worker::start_at(400);
     let mut attempts = vec![worker.request.attempt];
     for round in 1..=20 {
@@ -46,7 +46,7 @@ fn a_registration_is_never_waited_for_for_good() {
 }
 
 #[test]
-fn answers_to_an_attempt_that_is_over_are_refused() {
+fn answers_to_an_attempt_that_is_no_longer_in_flight_are_rejected() {
     let reply = counted(0, 1).reply(server(450));
     let given_up = Worker::start_at(400);
 
@@ -83,7 +83,7 @@ fn answers_to_an_attempt_that_is_over_are_refused() {
 }
 
 #[test]
-fn a_request_carries_the_server_time_at_which_it_is_given_up_estimated_low() {
+fn a_request_carries_a_low_estimate_of_its_deadline_in_server_time() {
     let cases: [(&str, Counted, u64); 4] = [
         ("at once", counted(1, 3), 1_500 + INTERVAL),
         ("slow there", counted(1, 3).outward(100), 1_500 + INTERVAL),
@@ -107,7 +107,7 @@ fn a_request_carries_the_server_time_at_which_it_is_given_up_estimated_low() {
 }
 
 #[test]
-fn a_failure_tells_nothing_of_the_server_time() {
+fn a_failure_gives_no_estimate_of_the_server_time() {
     let mut worker = Worker::start_at(400);
     worker.fail_after(10, Failure::Unknown);
     worker.fail_after(10, Failure::NotExecuted);

@@ -12,7 +12,7 @@ const BEYOND: ServerTime = ServerTime::from_micros(ServerTime::MAX.as_micros() +
 type FailureNow = dyn Fn(&Worker) -> Failure;
 
 #[test]
-fn what_certainly_did_not_run_is_retried_with_back_off() {
+fn a_registration_that_is_safe_to_repeat_is_retried_with_backoff() {
     let too_late = |worker: &Worker| Failure::TooLate { at: worker.server_time() };
     let cases: [(&str, &FailureNow); 4] = [
         ("not executed", &|_| Failure::NotExecuted),
@@ -118,7 +118,7 @@ fn hangs_and_unknown_outcomes_count_for_the_back_off() {
 }
 
 #[test]
-fn after_an_unknown_outcome_the_next_is_at_the_slot_in_the_next_interval() {
+fn an_unknown_outcome_defers_the_retry_to_the_slot_in_the_next_interval() {
     let at_once = counted(1, 3);
     let cases: [(&str, Counted, u64, u64); 9] = [
         // Sent at 1,500, phase 500 of interval 101.
@@ -145,7 +145,7 @@ fn after_an_unknown_outcome_the_next_is_at_the_slot_in_the_next_interval() {
 
 /// The server rounds its time down to a microsecond, so its next interval may have begun already.
 #[test]
-fn an_unknown_outcome_in_the_last_microsecond_of_an_interval_skips_the_next() {
+fn an_unknown_outcome_in_an_intervals_last_microsecond_skips_the_next_interval() {
     let mut worker = Worker::start_at(400);
     worker.register(counted(1, 3));
     let attempt = worker.await_request().attempt;
@@ -155,7 +155,7 @@ fn an_unknown_outcome_in_the_last_microsecond_of_an_interval_skips_the_next() {
 }
 
 #[test]
-fn after_an_unknown_outcome_an_interval_passes_while_slot_or_server_time_are_unknown() {
+fn an_unknown_outcome_defers_the_retry_by_an_interval_if_no_slot_is_known() {
     let no_reply = Worker::start_at(400);
     let mut no_count = Worker::start_at(400);
     no_count.register(counted(1, None));
@@ -193,7 +193,7 @@ fn a_worker_is_not_counted_twice_in_one_interval_after_an_unknown_outcome() {
 }
 
 #[test]
-fn a_failure_takes_nothing_that_is_held() {
+fn a_failed_registration_leaves_the_lease_intact() {
     for failure in [Failure::NotExecuted, MISMATCH, Failure::TooLate { at: server(3_510) }] {
         let mut worker = Worker::settled();
         let lease = worker.machine.lease();
@@ -210,7 +210,7 @@ fn a_failure_takes_nothing_that_is_held() {
 
 /// The loop plays a registry that refuses a request once its `not_after` deadline has passed.
 #[test]
-fn a_server_clock_that_jumped_ahead_refuses_once_not_for_ever() {
+fn a_forward_jump_of_the_server_clock_causes_only_one_refusal() {
     let mut worker = Worker::settled();
     worker.step_server(5_000_000);
     let mut refusals = 0;
@@ -229,7 +229,7 @@ fn a_server_clock_that_jumped_ahead_refuses_once_not_for_ever() {
 }
 
 #[test]
-fn a_refusal_without_a_possible_server_time_is_a_failure_like_any_other() {
+fn a_refusal_with_an_impossible_server_time_counts_as_an_ordinary_failure() {
     let mut worker = Worker::settled();
     let not_after = worker.await_request().not_after.expect("the server's time is known");
     worker.fail_after(0, Failure::TooLate { at: BEYOND });
@@ -239,7 +239,7 @@ fn a_refusal_without_a_possible_server_time_is_a_failure_like_any_other() {
 }
 
 #[test]
-fn a_reply_that_makes_no_sense_leaves_the_registration_in_flight() {
+fn an_invalid_reply_leaves_the_registration_in_flight() {
     let but = |change: fn(&mut Reply)| {
         let mut reply = counted(1, 3).reply(server(450));
         change(&mut reply);

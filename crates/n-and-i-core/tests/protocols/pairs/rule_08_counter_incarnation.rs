@@ -4,7 +4,7 @@
 use super::support::{Counted, Worker, counted, implied, pair};
 
 #[test]
-fn an_index_counts_only_in_the_incarnation_that_gave_it() {
+fn an_index_gives_a_pair_only_if_its_counter_still_has_the_same_stamp() {
     let held = counted(1, None).stamp(7);
     let cases = [
         ("the same", counted(1, 3).previous_stamp(7), true),
@@ -21,7 +21,7 @@ fn an_index_counts_only_in_the_incarnation_that_gave_it() {
 }
 
 #[test]
-fn a_recreated_counter_costs_two_agreeing_intervals() {
+fn a_recreated_counter_ends_the_lease_until_two_intervals_agree_again() {
     // The counter of interval 102, in which the worker was index 1, is lost while it is open.
     let lost = counted(1, 3).stamp(7);
     let recovered: &[Counted] =

@@ -11,7 +11,7 @@ fn saw_step(outputs: &[Output]) -> bool {
 }
 
 #[test]
-fn a_step_is_more_than_round_trips_and_a_quarter_of_the_gap_explain() {
+fn a_clock_step_is_detected_only_beyond_round_trips_plus_a_quarter_of_the_gap() {
     let at_once = (counted(1, None), counted(1, 3));
     // Between the readings of the server's clock at 400 and 1,500, the worker can only tell
     // that at least 1,000 ms (500 to 1,500) and at most 1,150 ms (400 to 1,550) passed.
@@ -43,7 +43,7 @@ fn a_step_is_more_than_round_trips_and_a_quarter_of_the_gap_explain() {
 }
 
 #[test]
-fn a_slow_answer_does_not_hide_a_step_from_the_next() {
+fn a_slow_answer_does_not_hide_a_later_clock_step() {
     for (micros, stepped) in [(50_000, false), (50_001, true), (-50_000, false), (-50_001, true)] {
         let mut worker = Worker::start_at(400);
         worker.register_all([counted(1, None), counted(1, 3).outward(150).inward(100)]);
@@ -54,7 +54,7 @@ fn a_slow_answer_does_not_hide_a_step_from_the_next() {
 }
 
 #[test]
-fn a_suspend_is_no_step() {
+fn a_suspend_is_not_mistaken_for_a_clock_step() {
     let mut worker = Worker::settled();
     worker.await_request();
     worker.take();
@@ -65,7 +65,7 @@ fn a_suspend_is_no_step() {
 }
 
 #[test]
-fn a_step_costs_everything_and_two_intervals() {
+fn a_clock_step_ends_the_lease_and_pauses_the_worker_for_two_intervals() {
     // The lease was granted by a request of 2,500; the step shows in a reply at 3,500.
     let prompt = counted(1, 3);
     let slow_back = counted(1, 3).inward(100);
@@ -92,7 +92,7 @@ fn a_step_costs_everything_and_two_intervals() {
 }
 
 #[test]
-fn every_further_step_costs_two_intervals_more() {
+fn a_second_clock_step_restarts_the_wait_of_two_intervals() {
     for second in [5_000, -5_000] {
         let mut worker = Worker::settled();
         worker.step_server(5_000);
@@ -104,7 +104,7 @@ fn every_further_step_costs_two_intervals_more() {
 }
 
 #[test]
-fn a_refusal_shows_a_step_as_well_as_a_reply_does() {
+fn a_clock_step_is_detected_from_a_refusal() {
     let mut worker = Worker::settled();
     worker.step_server(5_000);
     worker.await_request();
@@ -167,7 +167,7 @@ fn a_slow_first_request_does_not_shorten_the_wait_of_a_new_worker() {
 
 /// Three registrations can take little more than an interval, so starting over is not enough.
 #[test]
-fn a_step_during_an_outage_costs_two_intervals_too() {
+fn a_clock_step_during_an_outage_pauses_the_worker_for_two_intervals() {
     let mut worker = Worker::settled();
     for _ in 0..3 {
         worker.fail_after(10, Failure::Unknown);
@@ -193,7 +193,7 @@ fn tolerated_drift_never_adds_up_to_a_step() {
 }
 
 #[test]
-fn a_slow_answer_does_not_hide_a_step_from_a_worker_whose_first_answer_was_slow_too() {
+fn slow_first_and_latest_answers_do_not_hide_a_clock_step() {
     let mut worker = Worker::start_at(400);
     let slow = counted(1, 3).outward(150).inward(100);
     worker.register_all([slow, counted(1, 3), slow]);

@@ -11,7 +11,7 @@ fn mismatch(group: u64) -> Failure {
 }
 
 #[test]
-fn who_was_refused_owns_nothing_for_two_of_the_other_intervals() {
+fn a_refused_worker_owns_nothing_for_two_of_the_groups_intervals() {
     // Refused at 401, retried and counted at 526. Without the wait, the reply at 2,500 would grant
     // a lease.
     let cases: [(&str, &[u64], u64); 7] = [
@@ -40,7 +40,7 @@ fn who_was_refused_owns_nothing_for_two_of_the_other_intervals() {
 }
 
 #[test]
-fn a_refusal_is_waited_out_once() {
+fn the_wait_after_a_refusal_does_not_recur_at_later_renewals() {
     let mut worker = Worker::start_at(400);
     worker.fail_after(1, mismatch(941));
     worker.register_all([counted(1, None), counted(1, 3), counted(1, 3), counted(1, 3)]);
@@ -50,7 +50,7 @@ fn a_refusal_is_waited_out_once() {
 }
 
 #[test]
-fn an_owner_that_is_refused_gives_its_pair_up_once_it_is_counted_again() {
+fn a_refused_owner_loses_its_lease_at_its_next_successful_registration() {
     let mut worker = Worker::settled();
     worker.fail_after(1, mismatch(2_000));
     assert_eq!(worker.take_changes_in_words(), [""; 0]);

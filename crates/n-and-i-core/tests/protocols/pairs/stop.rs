@@ -5,7 +5,7 @@ use n_and_i_core::{Failure, Instant, Output};
 use super::support::{Worker, at, changes_in_words, counted};
 
 #[test]
-fn only_an_owner_is_told_when_it_stops() {
+fn stopping_emits_a_change_only_if_the_worker_had_a_lease() {
     let started = Worker::start_at(400);
     let mut replied = Worker::start_at(400);
     replied.register_all([counted(1, None), counted(1, 3)]);

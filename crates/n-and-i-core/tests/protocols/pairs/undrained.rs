@@ -19,7 +19,7 @@ fn granted_undrained() -> Worker {
 }
 
 #[test]
-fn a_pair_that_nobody_was_told_of_is_lost_without_a_word() {
+fn a_lease_that_ends_before_it_was_polled_emits_no_change() {
     let mut stopped = granted_undrained();
     stopped.stop(at(2_600));
     assert_eq!(stopped.take_changes_in_words(), [""; 0]);
@@ -30,7 +30,7 @@ fn a_pair_that_nobody_was_told_of_is_lost_without_a_word() {
 }
 
 #[test]
-fn a_lease_lost_and_granted_again_is_told_of_by_its_new_stage() {
+fn a_lease_lost_and_regained_between_polls_emits_one_change_with_the_new_stage() {
     let mut worker = Worker::settled();
     let attempt = worker.await_request().attempt;
     worker.take();
@@ -51,7 +51,7 @@ fn a_lease_lost_and_granted_again_is_told_of_by_its_new_stage() {
 
 /// The consumer last saw 1 of 3. It is told only the final lease, and none of those in between.
 #[test]
-fn changes_that_were_not_drained_become_one() {
+fn unpolled_changes_merge_into_the_latest_lease() {
     let mut worker = Worker::settled();
     for (now, replicas) in [(3_500, 4), (4_425, 5), (5_500, 5)] {
         worker.machine.handle_timeout(at(now));
@@ -64,7 +64,7 @@ fn changes_that_were_not_drained_become_one() {
 }
 
 #[test]
-fn a_report_tells_what_was_true_when_it_was_made() {
+fn an_unpolled_diagnostic_is_unchanged_by_a_later_stop() {
     let mut worker = granted_undrained();
     worker.stop(at(2_600));
     let reports = worker.take().into_iter().filter_map(report);
@@ -91,7 +91,7 @@ fn only_the_newest_deadline_is_announced() {
 
 /// The registry would count the worker for a request whose reply the machine no longer accepts.
 #[test]
-fn a_request_that_has_ended_is_not_sent() {
+fn a_request_that_fails_before_it_is_polled_is_not_sent() {
     let mut machine = Worker::settled().machine;
     machine.handle_timeout(at(3_500));
     let attempt = machine.in_flight().expect("its turn has come");

@@ -45,7 +45,7 @@ fn worker() -> Machine {
 }
 
 #[test]
-fn a_registry_that_keeps_losing_its_data_is_given_time() {
+fn a_worker_backs_off_from_a_registry_that_keeps_losing_its_data() {
     let mut machine = worker();
     let forgets = |request: &Request, at| Table::answer(&mut None, terms(60), request, at, Some(1));
     let (requests, outputs) = answered(forgets, INTERVAL * 10, &mut machine);
@@ -58,7 +58,7 @@ fn a_registry_that_keeps_losing_its_data_is_given_time() {
 }
 
 #[test]
-fn partitions_that_the_group_does_not_have_are_not_owned() {
+fn a_grant_of_partitions_out_of_range_is_rejected() {
     let too_many = |request: &Request, at| {
         let mut request = request.clone();
         request.over = u64::from(request.era.is_some());
@@ -83,7 +83,7 @@ fn partitions_that_the_group_does_not_have_are_not_owned() {
 }
 
 #[test]
-fn terms_that_no_group_can_have_are_refused() {
+fn terms_with_an_invalid_interval_or_partition_count_are_refused() {
     for (interval, partitions, expected) in [
         (
             Duration::ZERO,

@@ -111,21 +111,21 @@ fn survives(runs: u64, weights: &'static [u32]) {
 }
 
 #[test]
-fn groups_that_balance_their_load() {
+fn groups_that_balance_their_load_recover_from_faults() {
     let runs = short_or_full(20, 40);
     let weights = &[1, 1, 2, 3];
     survives(runs, weights);
 }
 
 #[test]
-fn groups_in_which_some_workers_share_by_count() {
+fn groups_in_which_some_workers_share_by_count_recover_from_faults() {
     let runs = 20;
     let weights = &[0, 1, 1, 2];
     survives(runs, weights);
 }
 
 #[test]
-fn groups_that_share_by_count() {
+fn groups_that_share_by_count_recover_from_faults() {
     let runs = 12;
     let weights = &[0];
     survives(runs, weights);

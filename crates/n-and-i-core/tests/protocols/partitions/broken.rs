@@ -45,7 +45,7 @@ fn causes(broken: Broken, expected: Violation, is_sure: bool) -> bool {
 
 #[test]
 #[ignore = "long search"]
-fn rules_that_keep_others_away() {
+fn omitting_any_safety_rule_causes_a_violation() {
     let rules = [
         Broken::LeaseStart,
         Broken::LatestRequest,
@@ -63,7 +63,7 @@ fn rules_that_keep_others_away() {
 }
 
 #[test]
-fn rules_for_a_registry_that_cannot_tell_when_it_has_lost_data() {
+fn omitting_the_second_answer_gives_two_owners_if_data_loss_is_undetected() {
     let detects_data_loss = false;
     assert!(causes(Broken::SecondAnswer, Violation::TwoOwners, detects_data_loss));
 }
@@ -82,13 +82,13 @@ fn moved(broken: Broken, happens: impl Fn(&mut World)) -> [u32; 2] {
 }
 
 #[test]
-fn no_worker_is_taken_for_dead_because_the_registry_was_away() {
+fn no_worker_is_evicted_because_of_a_registry_outage() {
     let moved = moved(Broken::CutOff, |world| world.go_away(Duration::from_secs(12)));
     assert!(moved[0] == 0 && moved[1] > 0, "{moved:?}");
 }
 
 #[test]
-fn a_worker_gets_back_what_it_had() {
+fn a_worker_regains_its_previous_partitions_after_data_loss() {
     let moved = moved(Broken::Had, |world| {
         world.lose_data();
         world.go_away(Duration::from_secs(12));
@@ -98,13 +98,13 @@ fn a_worker_gets_back_what_it_had() {
 }
 
 #[test]
-fn only_what_a_newcomer_needs_moves() {
+fn a_join_moves_only_the_newcomers_share() {
     let moved = moved(Broken::Need, World::start);
     assert!(moved[0] == 256 / 11 && moved[1] > moved[0], "{moved:?}");
 }
 
 #[test]
-fn one_that_stands_by_takes_the_place_of_one_that_leaves() {
+fn a_standby_takes_over_the_share_of_a_leaving_worker() {
     let moved = moved(Broken::StandBy, |world| {
         world.start();
         world.run(INTERVAL / 2);

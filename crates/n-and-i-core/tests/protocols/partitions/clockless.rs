@@ -51,7 +51,7 @@ fn a_group_starts_although_one_clock_is_ahead() {
 }
 
 #[test]
-fn time_goes_on_without_the_worker_whose_clock_is_ahead() {
+fn survivors_take_over_after_the_worker_whose_clock_is_ahead_departs() {
     for (end, intervals) in [(World::leave as fn(&mut _, _), 1), (World::crash, 3)] {
         let mut world = World::<Clockless<3_600>>::settled(Size { workers: 3, partitions: 12 });
         world.drains_at_once = true;

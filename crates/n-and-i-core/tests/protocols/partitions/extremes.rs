@@ -52,7 +52,7 @@ fn tokens_keep_rising_after_a_request_with_extreme_counters() {
 }
 
 #[test]
-fn no_other_field_makes_the_table_panic() {
+fn extreme_request_fields_do_not_make_the_table_panic() {
     let changes: [fn(&mut Request); 6] = [
         |request| request.over = u64::MAX,
         |request| request.elapsed = Some((request.number - 1, Duration::MAX)),

@@ -50,7 +50,7 @@ fn a_claim_after_data_loss_reserves_the_draining_partitions_too() {
 }
 
 #[test]
-fn a_worker_that_only_drains_claims_its_partitions_too() {
+fn a_leaving_worker_claims_its_draining_partitions_after_data_loss() {
     let (mut scene, mut owner, mut newcomer) = in_a_rebalance();
     owner.handle_leave(scene.now);
     scene.table = None;

@@ -79,7 +79,7 @@ fn damaged_notes_are_refused_or_survive_a_round_trip() {
 }
 
 #[test]
-fn a_worker_learns_that_its_note_went_with_its_record_or_its_era() {
+fn a_worker_learns_that_its_note_is_gone_after_a_rejoin_or_data_loss() {
     let mut readmitted = Stored::with_note("a");
     readmitted.send_at_micros(Says::Leaves, 4);
     assert_eq!(readmitted.send_at_micros(Says::Stays, 5).note, 0);

@@ -40,7 +40,7 @@ fn work_continues(outage: Duration, server: Server) {
 }
 
 #[test]
-fn work_continues_through_seven_seconds() {
+fn work_continues_through_an_outage_of_seven_seconds() {
     for millis in [6_000, 6_500, 6_900, 7_000] {
         let server = Server { detects_data_loss: true, loses_data: false };
         work_continues(Duration::from_millis(millis), server);
@@ -48,13 +48,13 @@ fn work_continues_through_seven_seconds() {
 }
 
 #[test]
-fn even_if_the_server_comes_back_empty() {
+fn work_continues_through_an_outage_that_loses_all_data() {
     let server = Server { detects_data_loss: true, loses_data: true };
     work_continues(Duration::from_secs(7), server);
 }
 
 #[test]
-fn a_server_that_hides_data_loss_has_one_renewal_less() {
+fn work_continues_through_a_shorter_outage_if_the_server_cannot_detect_data_loss() {
     let server = Server { detects_data_loss: false, loses_data: false };
     work_continues(Duration::from_millis(5_750), server);
 }

@@ -90,14 +90,14 @@ fn workers_do_not_overwhelm_a_registry_that_can_just_keep_up() {
 }
 
 #[test]
-fn nor_do_small_groups_that_cannot_see_each_others_requests() {
+fn many_small_groups_do_not_overwhelm_a_registry_that_can_just_keep_up() {
     // One request of each worker takes 60 % of an interval.
     let ticks = 10;
     Fleet::new(10, 3).assert_keeps_up(ticks);
 }
 
 #[test]
-fn probes_let_such_a_registry_catch_up_after_data_loss() {
+fn probes_let_a_slow_registry_catch_up_after_data_loss() {
     for ticks in [9, 10] {
         let mut fleet = Fleet { cancels: false, ..Fleet::new(10, 3) };
         (0..2_500).for_each(|_| fleet.serve(1));

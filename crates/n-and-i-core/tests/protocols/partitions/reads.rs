@@ -30,13 +30,13 @@ const BURSTS: [Burst; 4] = [
 ];
 
 #[test]
-fn costly_reads_of_the_whole_view_starve_no_renewal_and_end() {
+fn a_burst_of_whole_view_reads_starves_no_renewal_and_subsides() {
     let intervals = 26;
     survive_bursts(Reads::Whole, intervals);
 }
 
 #[test]
-fn reads_of_the_changes_starve_no_renewal_and_end_soon() {
+fn a_burst_of_incremental_view_reads_starves_no_renewal_and_subsides_soon() {
     let intervals = 4;
     survive_bursts(Reads::Changes, intervals);
 }

@@ -61,7 +61,7 @@ fn a_worker_whose_answers_come_too_late_leaves_its_partitions_to_the_others() {
 }
 
 #[test]
-fn so_does_a_drained_worker_that_never_learns_what_it_should_release() {
+fn a_drained_worker_whose_answers_come_too_late_still_loses_its_partitions() {
     let mut world = group(1, true);
     world.set_link(1, answers_take(60));
     world.run(INTERVAL * 2);
@@ -114,7 +114,7 @@ fn share_served_around_the_timeout(slow_workers: usize, percent: u32) -> f64 {
 }
 
 #[test]
-fn a_link_around_the_timeout_costs_the_group_little() {
+fn one_link_with_latency_near_the_timeout_costs_the_group_little_work() {
     for percent in 41..=49 {
         let share = share_served_around_the_timeout(1, percent);
         assert!(share > 0.9, "{share} served at {percent} % and more");

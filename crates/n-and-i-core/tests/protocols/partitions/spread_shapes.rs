@@ -21,7 +21,7 @@ fn limit(workers: usize) -> f64 {
 }
 
 #[test]
-fn workers_start_together() {
+fn workers_that_start_together_get_evenly_spaced_partitions() {
     for partitions in PARTITIONS {
         for workers in 2..=10 {
             let world = together::<Subject>(SEED, Size { workers, partitions });
@@ -31,7 +31,7 @@ fn workers_start_together() {
 }
 
 #[test]
-fn workers_start_one_by_one() {
+fn workers_that_start_one_by_one_get_evenly_spaced_partitions() {
     for seed in seeds(8) {
         for partitions in PARTITIONS {
             let mut world = together::<Subject>(seed, Size { workers: 1, partitions });
@@ -48,7 +48,7 @@ fn workers_start_one_by_one() {
 }
 
 #[test]
-fn workers_start_during_each_others_rebalancing() {
+fn workers_that_start_during_a_rebalance_get_evenly_spaced_partitions() {
     for seed in seeds(20) {
         let mut world = together::<Subject>(seed, Size { workers: 1, partitions: 251 });
         world.drains_at_once = true;
@@ -63,7 +63,7 @@ fn workers_start_during_each_others_rebalancing() {
 }
 
 #[test]
-fn workers_come_and_go() {
+fn partitions_stay_evenly_spaced_as_workers_come_and_go() {
     for seed in seeds(8) {
         for partitions in PARTITIONS {
             let mut random = Random(seed);

@@ -64,7 +64,7 @@ impl Store for Texts {
 }
 
 #[test]
-fn a_table_that_is_kept_as_text_is_the_same() {
+fn a_table_stored_as_text_behaves_like_a_table_in_memory() {
     for seed in 1..=short_or_full(4, 12) {
         let faults = Faults { messages: 12, every: INTERVAL, is_sure: seed % 2 == 0 };
         let mut world: World<Texts> = World::new(seed, [5, 256][(seed / 2 % 2) as usize], faults);
@@ -88,7 +88,7 @@ fn a_damaged_partition_set_is_refused_or_survives_a_round_trip() {
 }
 
 #[test]
-fn a_text_that_is_not_read_says_why() {
+fn a_table_parse_error_names_its_cause() {
     let mut table = None;
     let (terms, at) = (terms(4), ServerTime::from_micros(1_800_000_000_000_000));
     let request = Request::new(WorkerId::from_u128(7), Says::Stays);

@@ -321,7 +321,7 @@ fn a_void_hold_stays_void_and_releases_nothing() {
 }
 
 #[test]
-fn a_hold_of_another_worker_counts_for_nothing() {
+fn a_hold_of_another_worker_permits_no_work_and_releases_nothing() {
     // The two workers are in separate groups, so that their holds differ only in the worker.
     let mut other = Scene::default();
     other.workers.push(Worker::new(WorkerId::from_u128(9 << 64), settings(), other.now));
@@ -361,7 +361,7 @@ fn after_a_forced_stop_jobs_may_finish_until_the_lease_expires() {
 }
 
 #[test]
-fn only_the_answer_in_flight_carries_a_command_and_each_is_obeyed_once() {
+fn a_command_is_obeyed_once_and_never_from_a_stale_answer() {
     let mut scene = Scene::with(1);
     scene.drops_leases = true;
     while scene.dropped.len() < 2 {
@@ -440,7 +440,7 @@ fn the_last_worker_drains_only_by_force() {
 }
 
 #[test]
-fn of_two_workers_that_drain_together_one_resumes() {
+fn one_worker_resumes_if_the_last_two_drain_together() {
     let mut scene = Scene::with(2);
     for worker in &mut scene.workers {
         worker.handle_drain(scene.now, false).unwrap();
@@ -503,7 +503,7 @@ fn a_drain_is_linear_in_the_number_of_holds() {
 }
 
 #[test]
-fn an_answer_with_the_time_of_its_request_waits_for_a_later_time() {
+fn an_answer_passed_with_a_stale_time_is_deferred_until_the_clock_advances() {
     // The caller passes a stale time: it read the clock before a request that took this long.
     for (took, is_in_time) in [(INTERVAL / 4, true), (INTERVAL, false)] {
         let mut scene = Scene::with(1);

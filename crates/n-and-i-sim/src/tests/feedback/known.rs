@@ -154,7 +154,7 @@ fn work_leaves_a_broken_worker_within_a_minute_and_returns() {
 
 #[test]
 #[ignore = "long search"]
-fn a_partition_that_crashes_its_program_does_not_travel() {
+fn a_partition_that_crashes_its_program_leaves_half_of_the_work_served() {
     for workers in [2, 4] {
         let case = Case { style: Style::Program, length: 4 * HOUR, ..Case::new(workers, 251) };
         expect_percent_served(case.then(0, Event::BadInput(0)), 50.0);

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_in_doubt_binds_only_once_it_is_shown() -> Result<(), Violation> {
+    fn reads_may_miss_an_update_in_doubt_only_until_a_read_has_seen_it() -> Result<(), Violation> {
         let mut checker = with_updates(1);
         checker.store(vec![0])?;
         for log in [&[][..], &[0]] {
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_must_be_stored_already() -> Result<(), Violation> {
+    fn an_update_must_be_stored_before_it_is_acknowledged() -> Result<(), Violation> {
         let mut checker = with_updates(2);
         assert_eq!(checker.acknowledge(0, &[0]), Err(Violation::NotStored(0)));
         checker.store(vec![0, 1])?;
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_save_must_keep_what_was_shown_in_its_place() -> Result<(), Violation> {
+    fn a_save_must_not_drop_or_reorder_acknowledged_updates() -> Result<(), Violation> {
         let mut checker = with_updates(2);
         checker.store(vec![0])?;
         checker.acknowledge(0, &[0])?;
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_update_is_stored_neither_before_nor_after() -> Result<(), Violation> {
+    fn an_update_reported_as_failed_must_never_be_stored() -> Result<(), Violation> {
         let mut checker = with_updates(2);
         checker.store(vec![0])?;
         checker.deny(1)?;

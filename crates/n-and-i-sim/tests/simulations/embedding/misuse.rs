@@ -90,7 +90,7 @@ fn a_panic_becomes_a_failure_with_a_case() {
 }
 
 #[test]
-fn an_unknown_partition_is_named() {
+fn a_write_to_an_unknown_partition_fails_and_names_the_partition() {
     let result = run(|host, worker| {
         host.write(5_u16, 1);
         renew(host, worker)

@@ -49,13 +49,13 @@ fn compare(name: &str, event: impl Fn(&mut Group, u32)) -> f64 {
 }
 
 #[test]
-fn scaling_costs_little_more_than_by_count() {
+fn scaling_loses_little_more_work_with_a_plan_than_by_count() {
     assert!(compare("added", Group::start) < 30.0);
     assert!(compare("removed", |group, _| group.stop()) < 35.0);
 }
 
 #[test]
-fn a_crash_costs_little_more_than_by_count() {
+fn a_crash_loses_little_more_work_with_a_plan_than_by_count() {
     assert!(compare("crashed", |group, _| drop(group.workers.remove(0))) < 35.0);
 }
 
@@ -129,7 +129,7 @@ fn a_rolling_update_turns_placement_on_and_off() {
 }
 
 #[test]
-fn constant_load_moves_nothing_and_a_group_that_has_not_opted_in_asks_nothing() {
+fn constant_load_moves_nothing_and_a_group_without_balancing_requests_no_view() {
     let variant = 0;
     let mut by_count = skewed(BY_COUNT, variant);
     by_count.run_seconds(600.0);
@@ -159,7 +159,7 @@ fn a_hot_spot_is_evened_out_within_five_minutes() {
 }
 
 #[test]
-fn a_partition_that_is_too_hot_is_named_once() {
+fn a_partition_that_is_too_hot_is_reported_once() {
     let mut group = Group::new(vec![1.0; 12]).settle_seconds(&[1; 3], 100.0);
     group.loads[7] = 100.0;
     group.run_seconds(600.0);

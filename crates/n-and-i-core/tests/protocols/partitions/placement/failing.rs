@@ -70,7 +70,7 @@ fn a_worker_that_is_left_with_a_bad_partition_gets_its_share_back() {
 }
 
 #[test]
-fn one_partition_that_fails_on_one_worker_does_not_close_that_worker_for_good() {
+fn a_worker_on_which_one_partition_failed_still_gets_more_work_later() {
     let mut group = three_sharing(48);
     group.workers[0].broken = group.workers[0].owned.lowest(1);
     group.run_seconds(900.0);
@@ -124,7 +124,7 @@ fn a_broken_worker_loses_its_work_although_something_fails_on_every_worker() {
 }
 
 #[test]
-fn a_partition_that_fails_everywhere_tries_each_worker_ever_less_often_and_always_returns() {
+fn a_partition_that_fails_everywhere_moves_with_backoff_and_returns_to_its_owner() {
     for partitions in [1, 12] {
         let mut group = three_sharing(partitions);
         let owned =

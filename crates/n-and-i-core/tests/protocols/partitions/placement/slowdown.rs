@@ -165,7 +165,7 @@ fn a_worker_that_has_never_recorded_a_load_is_idle_and_takes_a_hot_partition() {
 }
 
 #[test]
-fn a_worker_that_hangs_from_its_start_soon_has_no_more_than_by_count() {
+fn a_worker_that_hangs_from_its_start_is_soon_limited_to_its_share_by_count() {
     for (partitions, workers, joins_after) in
         [(12, 3, 0.0), (12, 3, 600.0), (9, 3, 0.0), (4, 2, 0.0), (48, 4, 0.0), (48, 4, 600.0)]
     {
@@ -229,7 +229,7 @@ fn demand_that_falls_on_all_workers_but_one_is_no_slowdown() {
 }
 
 #[test]
-fn less_time_spent_shows_a_faster_worker_unless_it_ends_altogether() {
+fn less_recorded_time_means_a_faster_worker_but_zero_means_a_slowdown() {
     for (factor, is_slow) in [(0.5, false), (0.0, true)] {
         let mut group = four();
         group.workers.iter_mut().for_each(|worker| worker.placer.set_records_time(true));

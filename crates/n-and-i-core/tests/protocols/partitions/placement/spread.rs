@@ -12,14 +12,14 @@ fn assert_group_spread(group: &Group) {
 }
 
 #[test]
-fn workers_start_together() {
+fn workers_that_start_together_get_evenly_spaced_partitions() {
     for workers in 2..=10 {
         assert_group_spread(&Group::new(vec![0.0; 251]).settle_seconds(&vec![1; workers], 30.0));
     }
 }
 
 #[test]
-fn workers_start_one_by_one_and_then_stop() {
+fn partitions_stay_evenly_spaced_as_workers_start_and_stop_one_by_one() {
     // Loads are unknown, zero or equal.
     for (load, seconds) in [(0.0, 15.0), (0.0, 360.0), (1.0, 15.0), (1.0, 360.0)] {
         println!("load {load} for {seconds} s");

@@ -29,7 +29,7 @@ fn a_partition_leaves_an_avoided_worker_unless_it_avoids_all() {
 }
 
 #[test]
-fn a_too_hot_partition_is_named_and_gets_a_worker_to_itself() {
+fn a_too_hot_partition_is_reported_and_gets_a_worker_to_itself() {
     let mut rates = [1.0; 31];
     rates[5] = 50.0;
     let outcome = Group::steady(4, &rates).plan();

@@ -21,7 +21,7 @@ fn constant_load_moves_nothing_once_it_is_even() {
 }
 
 #[test]
-fn random_events_move_nothing_in_any_unit() {
+fn random_noise_in_the_load_moves_nothing_at_any_scale() {
     for seed in seeds(2) {
         let random = &mut Random(seed);
         for (workers, count) in SIZES {

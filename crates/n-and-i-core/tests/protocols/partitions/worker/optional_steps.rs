@@ -38,7 +38,7 @@ fn a_planning_job_that_was_taken_runs_only_where_the_caller_runs_it() {
 }
 
 #[test]
-fn a_dated_answer_does_not_wait_for_a_later_time() {
+fn a_dated_answer_renews_the_lease_at_once() {
     let mut scene = Scene::with(1);
     let (request, answer) = scene.intercept_renewal();
     let due = scene.now;
@@ -81,7 +81,7 @@ fn a_drain_window_stays_closed_when_an_expired_lease_comes_back() {
 }
 
 #[test]
-fn a_hold_shares_only_a_token_of_its_own_tenure() {
+fn a_hold_adopts_only_a_token_from_the_current_ownership_of_its_partition() {
     let mut scene = Scene::with(2);
     let kept = scene.owned(0)[0];
     let gained = scene.owned(1)[0];
@@ -158,7 +158,7 @@ fn an_embedder_can_declare_that_its_loads_are_time() {
 }
 
 #[test]
-fn failed_tasks_count_for_their_partition_only_as_a_majority() {
+fn a_partition_counts_as_wholly_failing_only_if_most_of_its_tasks_have_stopped() {
     for (failed, impact, is_partial) in
         [(2, Impact::Stopped, true), (3, Impact::Stopped, false), (3, Impact::BadInput, true)]
     {

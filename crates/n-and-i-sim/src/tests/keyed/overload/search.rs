@@ -5,7 +5,7 @@ use super::simulate;
 use crate::tests::search::{search, seeds};
 
 #[test]
-fn service_returns_after_every_trigger() {
+fn the_service_recovers_from_every_overload_trigger() {
     let Some(coverage) = search(1..=4, 10_000, |seed, _| simulate(&Case::generate(seed))) else {
         return;
     };
