@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_certainly_not_sent_is_tried_again() {
+    fn only_errors_that_prove_a_request_was_not_sent_count_as_not_executed() {
         for (kind, details) in NOT_EXECUTED {
             assert_eq!(classified(kind, details, None), "not executed", "{details}");
         }
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn io_errors_get_their_messages_back() {
+    fn io_errors_wrapped_by_fred_show_their_original_messages() {
         let unexpected_end = io::Read::read_exact(&mut io::empty(), &mut [0]).unwrap_err();
         let custom = io::Error::other("failed to lookup address information: unknown name");
         for error in [io::Error::from_raw_os_error(104), unexpected_end, custom] {
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reason_for_being_disconnected_is_told() {
+    fn a_disconnected_client_reports_and_classifies_its_connection_error() {
         let cases = [
             (ErrorKind::IO, "Os { code: 111 }", "not executed"),
             (ErrorKind::Timeout, "Request timed out.", "not executed"),

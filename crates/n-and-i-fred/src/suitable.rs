@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_must_connect_again_for_ever() {
+    fn a_client_is_refused_unless_it_reconnects_without_limit() {
         let one = Builder::default_centralized;
         refused(checked(one(), None, |_| ()), "reconnect policy is not set");
         for policy in [
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn the_queue_must_take_a_reconnection() {
+    fn a_client_with_a_bounded_command_buffer_is_refused() {
         let policy = Some(ReconnectPolicy::default());
         let bounded = |config: &mut ConnectionConfig| config.max_command_buffer_len = 9;
         let result = checked(Builder::default_centralized(), policy, bounded);
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clusters_client_must_bear_redirections_and_silence() {
+    fn a_cluster_client_needs_zero_max_redirections_and_an_unresponsive_timeout() {
         let policy = || Some(ReconnectPolicy::default());
         let cluster = Builder::default_clustered;
         refused(

@@ -33,7 +33,7 @@ fn shown(url: &str) -> String {
 }
 
 #[test]
-fn a_damaged_answer_is_read_or_leaves_the_outcome_unknown() {
+fn a_damaged_answer_is_parsed_or_leaves_the_outcome_unknown() {
     assert!(ANSWERS.iter().all(|answer| request::parse(answer).is_ok()));
     search(|damage| {
         let result = request::parse(&damage.one_of(ANSWERS));
@@ -70,7 +70,7 @@ fn a_damaged_view_is_refused_or_gives_no_partition_two_owners() {
 }
 
 #[test]
-fn a_view_with_more_partitions_than_there_can_be_is_refused() {
+fn a_view_with_too_many_partitions_is_refused() {
     assert!(view::parse_view(&VIEW.replacen("5000 8", "5000 65536", 1)).is_ok());
     assert!(view::parse_view(&VIEW.replacen("5000 8", "5000 4294967295", 1)).is_err());
 }

@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_server_answered_is_put_together_again() {
+    fn the_error_line_of_a_server_is_reconstructed_from_the_parsed_error() {
         for answer in [
             "MOVED 5061 127.0.0.1:7001",
             "CLUSTERDOWN Hash slot not served",
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_refused_is_told_from_a_command() {
+    fn errors_about_a_key_are_distinguished_from_errors_about_a_command() {
         for (line, is_about_the_key) in [
             (
                 "NOPERM this user has no permissions to access one of the keys used as arguments",
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_pass_is_told_from_what_may_not() {
+    fn errors_are_classified_as_transient_or_permanent() {
         for (line, passes) in [
             ("LOADING Redis is loading the dataset in memory", true),
             (
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_build_without_tls_is_not_taken_for_an_invalid_url() {
+    fn a_build_without_tls_is_not_mistaken_for_an_invalid_url() {
         let refusal = "can't connect with TLS, the feature is not enabled";
         let error = ConnectError::url(&(ErrorKind::InvalidClientConfig, refusal).into());
         assert_eq!(error.to_string(), NO_TLS);
@@ -378,14 +378,14 @@ mod tests {
 
     #[cfg(not(any(feature = "tokio-rustls", feature = "smol-rustls")))]
     #[test]
-    fn rediss_names_the_missing_feature() {
+    fn the_error_for_a_rediss_url_names_the_missing_tls_feature() {
         for url in ["rediss://:sesame@127.0.0.1", "rediss+sentinel://127.0.0.1/service"] {
             assert_eq!(crate::Locator::new(url).unwrap_err().to_string(), NO_TLS);
         }
     }
 
     #[test]
-    fn nobody_to_send_it_to_means_not_executed() {
+    fn a_missing_cluster_connection_means_that_the_request_was_not_executed() {
         let error = RedisError::from((ErrorKind::ClusterConnectionNotFound, "none"));
         assert_eq!(line(&error), None);
         let error = after_sending(error);
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_did_not_come_is_unknown() {
+    fn an_io_error_leaves_the_outcome_unknown_only_after_the_request_was_sent() {
         for kind in [Io::BrokenPipe, Io::TimedOut] {
             let error = RedisError::from(io::Error::from(kind));
             assert_eq!(line(&error), None);
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn the_applications_own_error_is_handed_on() {
+    fn the_error_of_a_connection_factory_is_passed_on() {
         let shared = NotOpened::from(BoxError::from("no password today"));
         for error in [shared.clone(), shared].map(RegistrationError::from) {
             let RegistrationError::NotExecuted(cause) = error else { panic!("{error:?}") };

@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_names_only_a_server() {
+    fn an_address_needs_a_port_or_scheme_and_may_have_no_path_or_user() {
         let uri = |address| uri_at(address, &Uri::from_static("http://site/a%20b?c"), false);
         assert_eq!(uri("host:80").unwrap(), "http://host:80/a%20b?c");
         assert_eq!(uri("[::1]:80").unwrap(), "http://[::1]:80/a%20b?c");

@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_grpc_itself_is_recognised() {
+    fn grpc_content_types_are_recognised_but_grpc_web_is_not() {
         let is_call = |suffix| {
             let content_type = format!("{MEDIA_TYPE}{suffix}").try_into().unwrap();
             is_grpc(&HeaderMap::from_iter([(CONTENT_TYPE, content_type)]))
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_percent_encoded() {
+    fn a_status_message_is_percent_encoded() {
         assert_eq!(status(Code::Unknown, "5 µs\n%")[MESSAGE], "5 %C2%B5s%0A%25");
     }
 }

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_reader_of_the_list_does_not_keep_a_dropped_layer_listed() {
+    async fn a_snapshot_of_the_layer_list_does_not_keep_a_dropped_layer_registered() {
         let peers = TestRegistry::new().discover(Config::partitioned("test", 1).unwrap()).unwrap();
         tokio::time::sleep(Config::RECOMMENDED_INTERVAL).await;
         let worker = peers.handle().worker_id().unwrap();

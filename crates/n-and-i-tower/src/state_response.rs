@@ -33,7 +33,7 @@ mod tests {
     use crate::{ForwardError, grpc};
 
     #[test]
-    fn a_handler_answers_as_the_layer_does_in_the_same_case() {
+    fn a_state_error_gets_the_same_status_as_the_matching_forward_error() {
         let cause = || Arc::new(io::Error::other("the cause"));
         let did_not_run = || ForwardError::NoSuccessor;
         let negative_id = LookupError::NoPartition { partition: -7 };

@@ -144,7 +144,7 @@ async fn the_max_lifetime_of_the_pool_applies() {
 }
 
 #[tokio::test]
-async fn restored_functions_of_a_release_are_upgraded_again() {
+async fn old_functions_that_a_restore_brings_back_are_upgraded_again() {
     let (_database, _proxy, pool) = proxied_pool_of(1);
     let mut client = Client::connect(&pool).await;
     let source = "SELECT md5(prosrc) FROM pg_proc WHERE proname = 'lease_1'";

@@ -17,7 +17,7 @@ fn complete(report: &Report) {
 }
 
 #[tokio::test]
-async fn on_tokio() {
+async fn the_postgres_registry_keeps_the_contract_on_tokio() {
     let database = Database::new();
     let connect = async || PostgresRegistry::connect(&database.pool(8)).await.unwrap();
     complete(&Contract::new().check(Tokio::new(), connect).await.unwrap());
@@ -25,7 +25,7 @@ async fn on_tokio() {
 
 #[test]
 #[ignore = "long run in real time"]
-fn on_smol_with_a_prefix() {
+fn the_postgres_registry_keeps_the_contract_on_smol_with_a_prefix() {
     block_on(async {
         let database = Database::new();
         let connect = async || PostgresRegistry::connect(&database.pool(8)).await.unwrap();

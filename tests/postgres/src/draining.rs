@@ -11,7 +11,7 @@ use super::views::released_database;
 
 /// The released functions count the vacancy of a drained worker as a member.
 #[tokio::test]
-async fn if_all_drain_at_once_on_the_released_schema_one_resumes() {
+async fn one_worker_resumes_if_all_drain_at_once_on_the_released_schema() {
     let (_database, _, pool) = released_database().await;
     let registry = PostgresRegistry::connect(&pool).await.unwrap();
     let config =

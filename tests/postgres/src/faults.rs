@@ -48,7 +48,7 @@ async fn a_new_worker_waits_for_the_server() {
 }
 
 #[tokio::test]
-async fn a_replica_takes_over() {
+async fn an_owner_reclaims_its_partitions_after_a_failover() {
     let mut server = PostgresServer::start();
     let primary = pool(&server.url("postgres"), 1);
     execute(&primary, PostgresRegistry::SCHEMA).await;

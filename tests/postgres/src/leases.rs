@@ -224,23 +224,23 @@ impl<const MIXED: bool> Store for Both<MIXED> {
 }
 
 #[test]
-fn the_function_and_the_table_come_to_the_same() {
+fn the_sql_function_matches_the_reference_table_under_faults() {
     // The database always notices when it has lost data.
     histories::misbehave::<Both>(4, 100, |_| true);
 }
 
 #[test]
-fn groups_on_other_terms_come_to_the_same_too() {
+fn the_sql_function_matches_the_reference_table_when_the_terms_change() {
     histories::change_terms::<Both>();
 }
 
 #[test]
-fn scattered_partitions_come_to_the_same_too() {
+fn the_sql_function_matches_the_reference_table_with_scattered_partitions() {
     histories::lose_scattered::<Both>();
 }
 
 #[test]
-fn a_claim_that_comes_back_from_the_past_is_noticed() {
+fn a_rollback_to_an_earlier_claim_is_detected() {
     histories::go_back_to_a_claim::<Both>();
 }
 
@@ -253,12 +253,12 @@ fn stamps_never_repeat() {
 }
 
 #[test]
-fn arbitrary_requests_get_the_same_answers() {
+fn the_sql_function_matches_the_reference_table_on_arbitrary_requests() {
     arbitrary::requests::<Both>(3, false);
 }
 
 #[test]
-fn workers_on_random_terms_get_the_same_answers() {
+fn the_sql_function_matches_the_reference_table_for_workers_with_random_terms() {
     seeds(1).for_each(|seed| World::<Both>::mix_terms(seed, 60));
 }
 
@@ -269,7 +269,7 @@ fn an_upgrade_and_a_rollback_cause_no_pause() {
 
 #[test]
 #[ignore = "long search"]
-fn workers_drain_and_resume_beside_released_ones() {
+fn workers_drain_and_resume_beside_workers_of_the_released_version() {
     histories::drain_during_a_rollout::<Both<true>>();
 }
 

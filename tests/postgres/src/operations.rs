@@ -14,7 +14,7 @@ use super::upgrade::RELEASED_SCHEMA;
 use super::{Database, ask, execute, pool};
 
 #[tokio::test]
-async fn nobody_works_on_a_fenced_server() {
+async fn a_fenced_server_renews_no_lease_and_admits_no_new_worker() {
     let (old, proxy, workers) = proxied_pool_of(1);
     let new = PostgresServer::start();
     execute(&pool(&new.url("postgres"), 1), &format!("CREATE DATABASE {}", old.name())).await;
@@ -46,7 +46,7 @@ async fn nobody_works_on_a_fenced_server() {
 }
 
 #[tokio::test]
-async fn workers_leave_a_replica_when_the_name_moves() {
+async fn workers_leave_a_replica_when_the_address_points_to_the_primary_again() {
     let mut primary = PostgresServer::start();
     execute(&pool(&primary.url("postgres"), 1), PostgresRegistry::SCHEMA).await;
     let replica = primary.start_replica();

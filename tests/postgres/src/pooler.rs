@@ -60,7 +60,7 @@ pub(crate) fn start_at(server_port: u16, database: &str, mode: &str) -> Pooler {
 }
 
 #[tokio::test]
-async fn a_wrong_login_or_database_ends_connect() {
+async fn connect_fails_on_a_wrong_login_or_database() {
     let database = Database::new();
     let pooler = start(&database, "transaction");
     for (login, name, cause) in [
@@ -75,7 +75,7 @@ async fn a_wrong_login_or_database_ends_connect() {
 }
 
 #[tokio::test]
-async fn every_mode_works_on_a_fresh_database() {
+async fn every_pgbouncer_mode_works_on_a_fresh_database() {
     tokio::join!(share("session"), share("transaction"), share("statement"));
 }
 

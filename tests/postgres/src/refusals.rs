@@ -12,7 +12,7 @@ use super::{Database, ask, execute};
 const INTERVAL: Duration = Duration::from_secs(1);
 
 #[tokio::test]
-async fn a_user_who_may_not_create_tables() {
+async fn a_user_who_may_not_create_tables_gets_errors_with_the_sql_that_fixes_them() {
     let database = Database::new();
     let admin = database.pool(1);
     let (user, workers) = database.user().await;
@@ -33,7 +33,7 @@ async fn a_user_who_may_not_create_tables() {
 }
 
 #[tokio::test]
-async fn a_user_who_may_not_repair_the_schema_is_told_of_the_migration() {
+async fn a_user_who_may_not_repair_the_schema_gets_an_error_that_names_the_migration() {
     let database = Database::new();
     let admin = database.pool(1);
     execute(&admin, PostgresRegistry::SCHEMA).await;
@@ -64,7 +64,7 @@ async fn one_statement_lets_a_user_create_the_tables() {
 }
 
 #[tokio::test]
-async fn a_missing_feature_is_not_taken_for_a_replica() {
+async fn a_server_that_lacks_a_feature_is_not_mistaken_for_a_replica() {
     let database = Database::new();
     let pool = database.pool(1);
     let refuse_ddl = "CREATE FUNCTION refuse() RETURNS event_trigger LANGUAGE plpgsql
@@ -83,7 +83,7 @@ pub(crate) async fn refusal(pool: &sqlx::PgPool) -> String {
 }
 
 #[tokio::test]
-async fn another_version() {
+async fn a_schema_of_another_version_is_refused() {
     let database = Database::new();
     let pool = database.pool(1);
     let registry = PostgresRegistry::connect(&pool).await.unwrap();
@@ -111,7 +111,7 @@ async fn another_version() {
 }
 
 #[tokio::test]
-async fn pairs() {
+async fn a_group_with_pairs_is_refused_with_the_advice_to_use_partitions() {
     let registry = PostgresRegistry::connect(&Database::new().pool(1)).await.unwrap();
     let config = Config::new("pairs", INTERVAL).unwrap();
     let peers = n_and_i_tokio::discover(registry, config).unwrap();
@@ -121,7 +121,7 @@ async fn pairs() {
 }
 
 #[tokio::test]
-async fn many_that_start_at_once_create_the_tables_once() {
+async fn concurrent_connects_to_an_empty_database_all_succeed() {
     let database = Database::new();
     let connect = |_| {
         let pool = database.pool(1);
@@ -137,7 +137,7 @@ async fn many_that_start_at_once_create_the_tables_once() {
 /// out of read-only.
 #[tokio::test]
 #[ignore = "long run in real time"]
-async fn defaults_for_transactions_do_not_matter() {
+async fn workers_run_on_a_database_that_defaults_to_serializable_and_read_only() {
     let database = Database::new();
     let set = format!(
         "ALTER DATABASE {0} SET default_transaction_isolation = 'serializable';

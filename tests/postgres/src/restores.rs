@@ -206,7 +206,7 @@ async fn the_restored_row_of_an_evicted_worker_neither_renews_nor_frees_partitio
 }
 
 #[tokio::test]
-async fn a_recent_dump_in_place_of_deleted_rows_grants_nothing() {
+async fn a_recent_dump_that_replaces_deleted_rows_starts_a_new_era_if_triggers_run() {
     for has_trigger in [true, false] {
         let site = Site::new().await;
         site.downgrade().await;
@@ -262,7 +262,7 @@ async fn a_group_row_from_the_past_or_future_never_replaces_the_live_terms() {
 
 /// The number of rows is right, so only the age of the restored row reveals the restore.
 #[tokio::test]
-async fn the_row_of_an_evicted_worker_in_place_of_the_owners_renews_nothing() {
+async fn an_evicted_workers_row_that_replaces_the_owners_row_renews_no_lease() {
     let site = Site::new().await;
     let mut evicted = site.take_over(1).await;
     execute(&site.pool, COPY_WORKERS).await;
@@ -319,7 +319,7 @@ async fn rows_that_are_restored_during_a_sweep_start_a_new_era() {
 
 /// `pg_restore --clean` fills new tables before it creates the trigger that marks restored rows.
 #[tokio::test]
-async fn a_dump_in_new_tables_renews_nothing() {
+async fn a_dump_restored_into_new_tables_renews_no_lease() {
     let site = Site::new().await;
     let mut evicted = site.take_over(1).await;
     site.dump().await;
@@ -330,7 +330,7 @@ async fn a_dump_in_new_tables_renews_nothing() {
 
 /// The dump may come from a server whose clock was ahead.
 #[tokio::test]
-async fn tokens_rise_above_that_of_a_restored_group_row() {
+async fn new_fencing_tokens_exceed_the_token_of_a_restored_group_row() {
     const TOKEN: i64 = 9_000_000_000_000;
     let site = Site::new().await;
     site.take_over(1).await;

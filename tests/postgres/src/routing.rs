@@ -27,7 +27,7 @@ async fn workers_and_a_gateway_find_the_owners() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "real fault scenario"]
-async fn a_gateway_leaves_a_server_that_was_not_fenced() {
+async fn a_gateway_follows_a_switchover_even_if_the_old_server_is_not_fenced() {
     let servers = [PostgresServer::start(), PostgresServer::start()];
     let proxy = FaultProxy::start(servers[0].port());
     let connect = async |port: u16| {

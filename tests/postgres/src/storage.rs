@@ -104,7 +104,7 @@ async fn a_save_needs_the_stored_version() {
 }
 
 #[tokio::test]
-async fn of_concurrent_saves_from_one_version_exactly_one_succeeds() {
+async fn exactly_one_concurrent_save_from_the_same_version_succeeds() {
     let (_database, pool, storage) = counters().await;
     let rival = Counters::connect(&pool, "counters").await.unwrap();
     let mut from = None;
@@ -127,7 +127,7 @@ async fn of_concurrent_saves_from_one_version_exactly_one_succeeds() {
 }
 
 #[tokio::test]
-async fn a_slow_first_save_does_not_overwrite_one_that_overtakes_it() {
+async fn a_slow_first_save_does_not_overwrite_a_save_that_overtakes_it() {
     let (database, pool, storage) = counters().await;
     let rival = Counters::connect(&pool, "counters").await.unwrap();
     // Pause the save of the value 1 after it has found no row, and before it inserts one.
@@ -246,7 +246,7 @@ struct Profile {
 }
 
 #[tokio::test]
-async fn a_value_comes_back_as_it_was_or_is_rejected() {
+async fn a_value_survives_a_round_trip_or_is_rejected() {
     let database = Database::new();
     let storage = PostgresStorage::<i64, Profile>::connect(&database.pool(1), "t").await.unwrap();
     let profile = Profile {
@@ -263,7 +263,7 @@ async fn a_value_comes_back_as_it_was_or_is_rejected() {
 }
 
 #[tokio::test]
-async fn it_works_through_every_mode_of_pgbouncer() {
+async fn the_storage_works_through_every_pgbouncer_mode() {
     let check = async |mode| {
         let database = Database::new();
         let pooler = pooler::start(&database, mode);

@@ -130,14 +130,14 @@ async fn a_user_without_ddl_rights_is_warned_once_and_keeps_its_lease_through_th
 }
 
 #[tokio::test]
-async fn a_slow_survivor_evicts_on_functions_that_it_may_not_replace() {
+async fn a_slow_worker_evicts_dead_workers_through_old_functions_that_it_may_not_replace() {
     let (database, admin) = database_with(SCHEMA_BB351FDB).await;
     let registry = connect_without_ddl_rights(&database, &admin).await;
     check_slow_survivor(&registry, &admin).await;
 }
 
 #[tokio::test]
-async fn a_slow_survivor_evicts_on_functions_that_a_restore_has_brought_back() {
+async fn a_slow_worker_evicts_dead_workers_after_a_restore_brings_back_old_functions() {
     let (database, admin) = database_with(PostgresRegistry::SCHEMA).await;
     let registry = connect_without_ddl_rights(&database, &admin).await;
     let config = Config::new("lost", Duration::from_secs(100)).unwrap().with_partitions(5).unwrap();
@@ -190,7 +190,7 @@ async fn check_slow_survivor(registry: &PostgresRegistry, admin: &PgPool) {
 }
 
 #[tokio::test]
-async fn the_owner_of_a_prepared_schema_installs_and_keeps_what_an_administrator_adds() {
+async fn the_schema_owner_installs_the_functions_and_owns_them_after_an_admin_upgrade() {
     let (database, admin) = database_with("").await;
     let user = format!("user_{}", database.name());
     execute(
@@ -260,13 +260,13 @@ macro_rules! released_schema {
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             #[ignore = "real fault scenario"]
-            async fn a_balanced_group_stays_exclusive_while_the_schema_comes_and_goes() {
+            async fn a_balanced_group_stays_exclusive_through_a_schema_upgrade_and_rollback() {
                 upgrade_and_roll_back($schema).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             #[ignore = "long run in real time"]
-            async fn placement_works_on_the_schema() {
+            async fn placement_works_on_the_released_schema() {
                 check_placement_on($schema).await;
             }
         }

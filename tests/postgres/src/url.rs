@@ -104,7 +104,7 @@ async fn a_url_that_asks_for_tls_never_falls_back_to_plain_text() {
 }
 
 #[tokio::test]
-async fn pairs_end_the_worker_with_one_error() {
+async fn a_worker_with_pairs_stops_and_logs_one_error() {
     let database = Database::new();
     let registry = connect(&database.url()).await.unwrap();
     let log = n_and_i_test_support::Log::default();
@@ -119,7 +119,7 @@ async fn pairs_end_the_worker_with_one_error() {
 }
 
 #[tokio::test]
-async fn another_drivers_database_is_a_warning_and_stays_ignored() {
+async fn the_database_parameter_of_other_drivers_is_ignored_with_a_warning() {
     const WARNING: &str = "URL parameter is ignored";
     let database = Database::new();
     let log = n_and_i_test_support::Log::default();
@@ -148,7 +148,7 @@ fn assert_refused(url: &str, cause: &str) {
 }
 
 #[test]
-fn parameters_are_refused_by_name() {
+fn an_unsupported_or_invalid_parameter_is_refused_by_name() {
     for query in [
         "channel_binding=require",
         "gssencmode=require",
@@ -183,7 +183,7 @@ fn parameters_are_refused_by_name() {
 }
 
 #[test]
-fn a_malformed_url_gets_its_cause_without_the_password() {
+fn the_error_for_a_malformed_url_names_the_cause_but_not_the_password() {
     assert_refused("host=localhost password=hunter2", "scheme");
     for (rest, cause) in [
         ("me:hunter2@a,b/db", "multiple hosts"),
@@ -223,7 +223,7 @@ fn the_host_may_come_from_a_parameter() {
 }
 
 #[test]
-fn other_parameters_keep_their_meaning() {
+fn the_user_options_and_sslmode_parameters_are_applied() {
     let url = "postgres://:a,b%23@[::1]/db?user=me@site&options=-c%20a%3Db&connect_timeout=5\
         &channel_binding=prefer&sslmode=verify-full&ssl=true";
     let options = parse_url(url).unwrap();

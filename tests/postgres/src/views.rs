@@ -79,7 +79,7 @@ pub(crate) async fn released_database() -> (Database, PgPool, PgPool) {
 }
 
 #[tokio::test]
-async fn an_old_schema_names_the_remedy_which_needs_no_grant_and_no_restart() {
+async fn views_fail_on_an_old_schema_and_work_after_an_upgrade_without_a_grant_or_restart() {
     let (_database, admin, pool) = released_database().await;
     let mut owner = Owner::start(&pool).await;
     owner.assert_outdated().await;

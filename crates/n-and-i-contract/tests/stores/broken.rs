@@ -146,7 +146,7 @@ async fn a_false_claim_to_recognize_repeats_is_found() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_partitioned_groups_keep_indices() {
+async fn keeping_indices_is_a_breach_with_pairs_but_not_with_partitions() {
     let breaches = breaches(Fault::KeepsIndices).await;
     assert_eq!(found_by_pairs(&breaches), [Check::Stamps, Check::Skipped].into(), "{breaches}");
     assert_eq!(found_by_partitions(&breaches), [].into(), "{breaches}");
@@ -156,7 +156,7 @@ async fn only_partitioned_groups_keep_indices() {
 const MUCH: [Fault; 3] = [Fault::RepeatsIndex, Fault::Caches, Fault::DoesNotShare];
 
 #[tokio::test(start_paused = true)]
-async fn an_index_that_is_given_twice_is_found_one_by_one_and_at_once() {
+async fn a_duplicate_index_is_found_by_the_sequential_and_the_concurrent_check() {
     for fault in MUCH {
         let breaches = breaches(fault).await;
         let found = found_by_pairs(&breaches);
@@ -166,7 +166,7 @@ async fn an_index_that_is_given_twice_is_found_one_by_one_and_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_breach_is_told_in_words() {
+async fn a_breach_describes_the_request_the_answer_and_the_expected_answer() {
     let breaches = breaches(Fault::RepeatsIndex).await;
     let breach = breaches.breaches.iter().find(|breach| breach.check == Check::Indices);
     let breach = breach.expect("found");
@@ -182,7 +182,7 @@ async fn a_breach_is_told_in_words() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_allowed_passes() {
+async fn a_registry_that_serves_only_pairs_and_refuses_hand_offs_passes() {
     let report = check_with_interval_ms(400, &Broken::new(Fault::OnlyPairs)).await.unwrap();
     assert_eq!(report.passed.len(), 12, "{report}");
     assert!(
@@ -218,7 +218,7 @@ impl Runtime for Sluggish {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_machine_that_is_too_busy_for_workers_is_not_taken_for_a_breach() {
+async fn an_overloaded_machine_is_not_reported_as_a_breach() {
     let interval_ms = 400;
     let runtime = Sluggish(Tokio::with_tokio_clock());
     let report = check_on(runtime, interval_ms, &Broken::new(Fault::RefusesWorkers)).await.unwrap();
@@ -226,7 +226,7 @@ async fn a_machine_that_is_too_busy_for_workers_is_not_taken_for_a_breach() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_check_is_restarted_if_a_request_is_given_up() {
+async fn a_check_is_restarted_if_a_request_times_out() {
     let late = Duration::from_millis(100);
     // One timeout may make other requests fail immediately.
     for fault in [Fault::GivesUp(5, late), Fault::GivesUp(2, Duration::ZERO)] {

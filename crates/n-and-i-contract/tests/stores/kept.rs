@@ -74,7 +74,7 @@ impl<R: Registry> Registry for Places<R> {
 
 #[test]
 #[ignore = "long run in real time"]
-fn places() {
+fn the_memory_and_redis_registries_keep_the_contract_of_the_legacy_protocol() {
     let shared = MemoryRegistry::new();
     let report = block_on(contract().check(Threads, async || Places(shared.clone())));
     complete(&report.unwrap(), "memory");
@@ -84,14 +84,14 @@ fn places() {
 }
 
 #[test]
-fn memory() {
+fn the_memory_registry_keeps_the_contract() {
     let shared = MemoryRegistry::new();
     let report = block_on(contract().check(Threads, async || shared.clone()));
     complete(&report.unwrap(), "memory");
 }
 
 #[tokio::test]
-async fn redis_on_tokio() {
+async fn the_redis_registry_keeps_the_contract_on_tokio() {
     let server = RedisServer::start();
     let connect = async || RedisRegistry::from_client(server.client());
     complete(&contract().check(Tokio::new(), connect).await.unwrap(), "redis");
@@ -99,7 +99,7 @@ async fn redis_on_tokio() {
 
 #[test]
 #[ignore = "long run in real time"]
-fn redis_on_smol_with_a_prefix() {
+fn the_redis_registry_keeps_the_contract_on_smol_with_a_prefix() {
     let server = RedisServer::start();
     let connect = async || RedisRegistry::from_client(server.client());
     // The server refuses every key without the prefix.
@@ -110,7 +110,7 @@ fn redis_on_smol_with_a_prefix() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn fred_on_tokio() {
+async fn the_fred_registry_keeps_the_contract_on_tokio() {
     let server = RedisServer::start();
     let config = fred::types::config::Config::from_url(&server.url()).unwrap();
     let connect = async || {
@@ -124,7 +124,7 @@ async fn fred_on_tokio() {
 }
 
 #[test]
-fn bad_settings_are_named() {
+fn an_invalid_interval_or_prefix_is_named_in_the_error() {
     let error = Contract::new().with_interval(Duration::ZERO).unwrap_err().to_string();
     assert!(error.starts_with("interval is 0ns"), "{error}");
     let error = Contract::new().with_prefix("a{").unwrap_err().to_string();

@@ -51,7 +51,7 @@ async fn the_groups_of_every_node_are_listed() {
 }
 
 #[tokio::test]
-async fn a_slot_that_has_moved_is_found() {
+async fn registrations_follow_a_migrated_slot() {
     let cluster = RedisCluster::start();
     let (_client, registry) = joined(&cluster).await;
     let config = group(&cluster);
@@ -69,7 +69,7 @@ async fn a_slot_that_has_moved_is_found() {
 }
 
 #[tokio::test]
-async fn a_slot_on_the_move_does_not_end_the_client() {
+async fn a_slot_migration_in_progress_does_not_stop_the_client() {
     let cluster = RedisCluster::start();
     let (client, registry) = joined(&cluster).await;
     let config = group(&cluster);
@@ -88,7 +88,7 @@ async fn a_slot_on_the_move_does_not_end_the_client() {
 
 #[tokio::test]
 #[ignore = "real fault scenario"]
-async fn a_nodes_lost_reply_and_silence_are_survived() {
+async fn registrations_recover_from_a_lost_reply_and_from_a_silent_node() {
     let mut cluster = RedisCluster::start();
     let proxy = FaultProxy::start(cluster.node(FIRST).port());
     cluster.announce(FIRST, proxy.port());
@@ -114,7 +114,7 @@ async fn a_nodes_lost_reply_and_silence_are_survived() {
 
 #[tokio::test]
 #[ignore = "real fault scenario"]
-async fn a_replica_that_takes_over_is_found() {
+async fn registrations_follow_a_failover_to_a_replica() {
     let mut cluster = RedisCluster::with_replicas(1);
     let (_client, registry) = joined(&cluster).await;
     let config = group(&cluster);

@@ -39,7 +39,7 @@ fn never_reconnecting(mut builder: Builder) -> Builder {
 }
 
 #[tokio::test]
-async fn a_copy_announces_the_era_of_an_empty_server() {
+async fn a_temporary_client_reports_the_new_era_of_an_empty_server() {
     let [old, new] = [(); 2].map(|()| RedisServer::start());
     let proxy = FaultProxy::start(old.port());
     let (_client, registry) = dedicated(&never_reconnecting(builder(proxy.port()))).await;
@@ -53,7 +53,7 @@ async fn a_copy_announces_the_era_of_an_empty_server() {
 }
 
 #[tokio::test]
-async fn a_copy_takes_over_while_a_reconnect_hangs() {
+async fn a_temporary_client_takes_over_while_a_reconnect_hangs() {
     let server = RedisServer::start();
     let proxy = FaultProxy::start(server.port());
     let mut builder = builder(proxy.port());
@@ -76,7 +76,7 @@ async fn a_copy_takes_over_while_a_reconnect_hangs() {
 }
 
 #[tokio::test]
-async fn a_copy_that_sentinels_have_led_announces_no_era() {
+async fn a_temporary_client_that_connects_through_sentinels_reports_no_new_era() {
     let server = RedisServer::start();
     let proxy = FaultProxy::start(server.port());
     let sentinel = Sentinel::watching(proxy.port(), "");

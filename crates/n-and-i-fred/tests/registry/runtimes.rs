@@ -66,29 +66,29 @@ fn check_group<S: Sharing>(config: &Config<S>, discover: fn(FredRegistry, Config
 }
 
 #[test]
-fn pairs_on_smol() {
+fn a_group_with_pairs_works_on_smol() {
     check_group(&quick_pairs("pairs"), n_and_i_smol::discover);
 }
 
 #[test]
 #[ignore = "real fault scenario"]
-fn partitions_on_smol() {
+fn a_partitioned_group_works_on_smol() {
     check_group(&group(INTERVAL).with_partitions(4).unwrap(), n_and_i_smol::discover);
 }
 
 #[test]
 #[ignore = "real fault scenario"]
-fn pairs_on_async_std() {
+fn a_group_with_pairs_works_on_async_std() {
     check_group(&quick_pairs("pairs"), n_and_i_async_std::discover);
 }
 
 #[test]
-fn partitions_on_async_std() {
+fn a_partitioned_group_works_on_async_std() {
     check_group(&group(INTERVAL).with_partitions(4).unwrap(), n_and_i_async_std::discover);
 }
 
 #[test]
-fn groups_are_listed() {
+fn groups_are_listed_outside_tokio() {
     let server = RedisServer::start();
     let (_runtime, registry) = in_background(&builder(server.port()));
     let config = group(MINUTE);
@@ -97,7 +97,7 @@ fn groups_are_listed() {
 }
 
 #[test]
-fn a_stand_in_connects() {
+fn a_stand_in_client_connects_outside_tokio() {
     let server = RedisServer::start();
     let proxy = FaultProxy::start(server.port());
     let an_hour = ReconnectPolicy::new_constant(0, 3_600_000);
@@ -144,7 +144,7 @@ fn a_shutdown_leaves_the_outcome_unknown_only_for_a_request_in_flight() {
 }
 
 #[test]
-fn a_request_that_was_given_up_during_a_stall_is_not_sent() {
+fn a_request_that_was_abandoned_during_a_stall_is_not_sent() {
     let server = RedisServer::start();
     let (runtime, registry) = stalled(&server);
     let config = group(MINUTE);

@@ -10,7 +10,7 @@ use crate::support::{builder_at, connected, counted, group, recovers};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "real fault scenario"]
-async fn the_primary_is_followed() {
+async fn registrations_follow_a_sentinel_failover() {
     let setup = SentinelSetup::start();
     let url = setup.urls()[0].replace("redis://", "redis-sentinel://");
     let builder = builder_at(&format!("{url}?sentinelServiceName={}", setup.name()));

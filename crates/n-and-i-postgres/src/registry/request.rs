@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_are_bits_and_back() {
+    fn a_partition_set_survives_a_round_trip_through_a_bitmap() {
         for (text, hexadecimal) in [
             ("", ""),
             ("0", "8"),
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_quoted() {
+    fn group_names_are_quoted_in_sql_and_must_not_contain_nul() {
         let of = |name: &str| {
             let config = Config::new(name, Duration::from_secs(1)).unwrap();
             let request = Request::new(WorkerId::from_u128(1), Says::Stays);

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_at_sign_after_the_host_is_suspect() {
+    fn only_an_at_sign_after_the_host_suggests_a_truncated_url() {
         for (url, cut) in [
             ("redis://:p@ss@host:6379/1?protocol=resp3", Cut::No),
             ("rediss://:secret@host/#insecure", Cut::No),

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_parameter_that_differs_is_named_without_its_value() {
+    fn an_ignored_parameter_that_conflicts_with_the_url_is_reported_without_its_value() {
         for (url, effect) in [
             ("redis://:sesame@host?db=1", "use database 0"),
             ("redis://host/2?database=sesame", "use database 2"),
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_parameter_that_agrees_or_only_tunes_is_fine() {
+    fn a_redundant_or_tuning_parameter_is_not_reported() {
         for url in [
             "redis://host?db=0&ssl=False&username=default&port=6379&password=",
             "redis://host?ssl=F&ssl=n&ssl=None&tls=disable&tls=disabled",

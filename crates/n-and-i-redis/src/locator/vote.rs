@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn the_winner_does_not_depend_on_the_order() {
+    fn the_elected_primary_does_not_depend_on_the_order_of_the_answers() {
         for (answers, last_epoch, expected) in [
             ("", 0, Err(NoWinner::Outdated)),
             ("a0", 0, Ok("a")),

@@ -14,7 +14,7 @@ impl Runtime for Never {
 }
 
 #[test]
-fn a_worker_has_little_room_of_its_own_for_a_call() {
+fn the_driver_future_takes_at_most_1536_bytes() {
     let registry = RedisRegistry::from_client(redis::Client::open("redis://[::1]:1").unwrap());
     let config = Config::new("small", Duration::from_secs(60)).unwrap();
     let (_peers, driver) = discover(registry, Never, config);

@@ -8,7 +8,7 @@ use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{Log, RedisServer, Sentinel, eventually};
 
 #[test]
-fn a_frozen_sentinel_is_passed_over() {
+fn connect_skips_a_frozen_sentinel() {
     let server = RedisServer::start();
     let [frozen, live] = [(); 2].map(|()| Sentinel::watching(server.port(), ""));
     frozen.suspend();
@@ -17,7 +17,7 @@ fn a_frozen_sentinel_is_passed_over() {
 }
 
 #[test]
-fn a_redis_that_is_away_is_waited_for() {
+fn connect_waits_for_a_server_that_is_down() {
     let (mut server, log) = (RedisServer::start(), Log::default());
     let url = server.url();
     server.kill();

@@ -256,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_events_do_not_depend_on_how_the_bytes_are_split() {
+    fn frame_events_do_not_depend_on_how_the_bytes_are_split() {
         let frames: [&[u8]; 6] = [
             &[0, 0, 12, SETTINGS, 0, 0, 0, 0, 0, 0, 4, 0, 0, 0, 9, 0, 3, 0, 0, 0, 200],
             &[0, 0, 0, SETTINGS, ACK, 0, 0, 0, 0],

@@ -56,7 +56,7 @@ fn unanswered(layer: ForwardLayer) -> ForwardLayer {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_waits_for_the_first_owner_and_one_without_a_key_does_not() {
+async fn only_a_request_with_a_key_waits_for_the_first_owner() {
     let (layer, start) = (layer(&Group::new().join("a:1")), Instant::now());
     assert_eq!(ask(&layer, "/health").await.1, r#"None b"abc""#);
     assert_eq!(start.elapsed(), Duration::ZERO);
@@ -135,7 +135,7 @@ async fn the_deadline_is_the_same_for_local_and_forwarded_requests() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_repeatable_request_leaves_a_silent_former_owner() {
+async fn only_a_repeatable_request_is_retried_when_its_unresponsive_owner_is_replaced() {
     let group = Group::new();
     let (owner, successor) = (group.owner("a:1").await, group.bystander());
     let once = unanswered(layer(&successor));
@@ -181,7 +181,7 @@ async fn a_response_that_starts_long_after_the_stop_is_complete() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn errors_say_what_is_wrong() {
+async fn error_responses_have_the_right_status_and_name_the_cause() {
     async fn fails(layer: ForwardLayer, status: u16, cause: &str) {
         let answer = ask(&unanswered(layer), "/key").await;
         assert!(answer.0 == status && answer.1.contains(cause), "{answer:?}");

@@ -93,7 +93,7 @@ async fn stacked_layers_each_serve_their_own_group() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stack_refuses_what_is_not_for_the_inner_owner() {
+async fn stacked_layers_refuse_a_request_that_is_not_for_the_inner_owner() {
     let (outer, inner, staging) = (Group::new(), Group::new(), Group::new());
     let (outer_owner, inner_owner, staging_owner) =
         tokio::join!(outer.owner("a:1"), inner.owner("a:1"), staging.owner("a:1"));
@@ -158,7 +158,7 @@ async fn reaches_a_restarted_process(
 }
 
 #[tokio::test(start_paused = true)]
-async fn workers_that_wait_for_a_move_name_the_old_owner_and_then_the_new_one() {
+async fn workers_in_a_group_move_forward_to_the_old_owner_and_then_to_the_new_owner() {
     let (old, new) = (Group::new(), Group::new());
     let old_owner = old.owner("old:1").await;
     let workers = ["a:1", "b:1"].map(|address| new.join_moved_from(&old, address));

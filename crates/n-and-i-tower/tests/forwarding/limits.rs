@@ -64,7 +64,7 @@ async fn a_failed_write_hides_neither_an_answer_nor_a_goaway() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn large_heads_and_trailers_pass_and_cut_no_other_stream() {
+async fn large_headers_and_trailers_are_forwarded_and_break_no_other_stream() {
     const DETAILS: HeaderName = HeaderName::from_static("grpc-status-details-bin");
     let details = async |Path(length): Path<usize>| {
         let headers = HeaderMap::from_iter([(DETAILS, "A".repeat(length).parse().unwrap())]);

@@ -107,7 +107,7 @@ async fn the_typed_layer_takes_each_request_to_the_owner_of_its_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_of_another_type_than_the_storage_has_is_named_as_the_likely_cause() {
+async fn the_error_names_a_mismatched_key_type_as_the_likely_cause() {
     let by_text = |state| ForwardLayer::new(state, |head| Some(head.uri.path()[1..].to_owned()));
     let errors = Replicas::start(Duration::ZERO, by_text).await.errors().await;
     assert!(errors.len() > 50, "{errors:?}");
@@ -117,7 +117,7 @@ async fn a_key_of_another_type_than_the_storage_has_is_named_as_the_likely_cause
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_replica_says_that_serve_is_missing() {
+async fn every_replica_reports_a_missing_call_to_serve() {
     let replicas = Replicas::start(NEVER, typed_layer).await;
     let started_at = Instant::now();
     for (status, text) in replicas.post_to_each().await {
@@ -128,7 +128,7 @@ async fn every_replica_says_that_serve_is_missing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_still_wait_for_a_serve_that_is_only_late() {
+async fn requests_wait_for_a_late_call_to_serve() {
     let delay = Duration::from_secs(20);
     let replicas = Replicas::start(delay, typed_layer).await;
     let started_at = Instant::now();
@@ -147,7 +147,7 @@ async fn no_request_is_refused_while_all_replicas_take_some_seconds_to_serve() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_error_of_shards_that_are_never_served_names_serve_too() {
+async fn the_error_for_unserved_shards_names_the_missing_call_to_serve() {
     let peers = TestRegistry::new().discover(Config::partitioned("test", 1).unwrap()).unwrap();
     let layer = ForwardLayer::new(Shards::<String>::new(peers.handle()), key_of);
     tokio::spawn(peers.run_each(async |partition| {

@@ -49,7 +49,7 @@ async fn http2_to(address: &str) -> http2::SendRequest<Body> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_hop_by_hop_headers_change() {
+async fn forwarding_changes_only_hop_by_hop_headers() {
     let nested = Router::new().nest("/api", Router::new().route("/{*rest}", any(describe)));
     let address = in_front_of(nested).await;
     let _clock = PacedClock::start();
@@ -80,7 +80,7 @@ async fn only_hop_by_hop_headers_change() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn both_directions_stream_with_trailers_as_grpc_needs() {
+async fn requests_and_responses_are_streamed_with_their_trailers() {
     let echo = async |_: Extension<Shard<String>>, request: Request| {
         assert_eq!(request.headers()["te"], "trailers");
         Response::builder().header("trailer", "grpc-status").body(request.into_body()).unwrap()
@@ -171,7 +171,7 @@ async fn a_body_over_the_replay_limit_passes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn websockets_pass_by_both_versions_of_http() {
+async fn websockets_are_forwarded_over_http1_and_http2() {
     async fn talk(mut socket: WebSocketStream<impl AsyncRead + AsyncWrite + Unpin>) {
         for text in ["one", "two"] {
             socket.send(Message::text(text)).await.unwrap();

@@ -157,7 +157,7 @@ async fn an_upload_that_breaks_off_fails_at_the_owner() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn endless_streams_and_upgrades_do_not_keep_a_stopped_replica() {
+async fn endless_streams_and_upgrades_do_not_block_the_shutdown_of_a_replica() {
     let (listener, address) = listen().await;
     let group = Group::new();
     let (owner, stopping) = (group.owner(&address).await, group.bystander());

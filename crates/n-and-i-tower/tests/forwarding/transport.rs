@@ -260,7 +260,7 @@ async fn no_request_waits_behind_a_low_limit_on_streams() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "long run in real time"]
-async fn pings_to_a_former_owner_keep_their_connection() {
+async fn pinging_a_former_owner_does_not_close_the_connection() {
     let (listener, address) = listen().await;
     let group = Group::new();
     let owner = group.owner(&address).await;
@@ -302,7 +302,7 @@ async fn an_upgraded_connection_lasts_while_its_former_owner_sends() {
 
 /// hyper's server closes a connection if over 20 streams are reset before it has accepted them.
 #[tokio::test(start_paused = true)]
-async fn callers_that_give_up_on_a_stalled_owner_do_not_break_their_neighbours() {
+async fn callers_that_give_up_on_a_stalled_owner_break_no_other_stream() {
     let (listener, address) = listen().await;
     let (_owner, forward) = Group::with_owner(&address).await;
     let _clock = PacedClock::start();

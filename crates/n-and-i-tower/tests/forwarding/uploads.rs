@@ -73,7 +73,7 @@ async fn an_upload_reaches_the_successor_of_an_owner_that_stops_while_it_loads()
 
 /// The wait is over half of the owner's timeout, after which it would refuse a small request.
 #[tokio::test(start_paused = true)]
-async fn uploads_wait_for_a_first_serve_that_is_prompt_or_late() {
+async fn uploads_wait_until_the_owner_starts_to_serve() {
     for delay in [Duration::ZERO, 2 * SECOND] {
         let group = Group::new();
         until_owner_of_first_partition(&replica(&group, delay).await).await;

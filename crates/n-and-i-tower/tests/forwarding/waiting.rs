@@ -59,7 +59,7 @@ fn spawn_request(layer: &ForwardLayer) -> JoinHandle<u16> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_for_an_unreachable_owner_share_their_attempts_and_all_go_on_when_it_is_back() {
+async fn requests_for_an_unreachable_owner_share_their_retries_and_succeed_when_it_is_back() {
     // A closed port fails at once, and a vanished host at the connect timeout.
     for (delay, max_attempts) in [(Duration::ZERO, 20), (SECOND, 4)] {
         let (_owner, forward) = Group::with_owner("a:1").await;
@@ -293,7 +293,7 @@ impl http_body::Body for Announced {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_small_body_of_known_length_is_awaited() {
+async fn only_a_small_body_of_known_length_is_read_before_the_handler_runs() {
     let owner = Group::new().owner("a:1").await;
     for is_forwarded in [false, true] {
         let request = |method: &str, body: Body| {

@@ -61,7 +61,7 @@ async fn a_late_reply_ends_the_wait_for_a_new_connection() {
 
 #[tokio::test]
 #[ignore = "long run in real time"]
-async fn a_handshake_that_a_late_reply_made_needless_is_closed() {
+async fn a_pending_handshake_is_closed_when_a_late_reply_makes_it_unnecessary() {
     let database = Database::new();
     let has_connected = Arc::new(AtomicBool::new(false));
     let hangs = has_connected.clone();
@@ -134,7 +134,7 @@ async fn client_after_outage(requests: u32) -> (Database, PgPool, Client) {
 }
 
 #[tokio::test]
-async fn silent_replacements_delay_no_request_that_can_save_a_lease() {
+async fn unresponsive_replacement_connections_do_not_delay_a_renewal_past_the_lease() {
     // Two workers make three attempts each in one and a half intervals.
     let unanswered_requests = 6;
     let (_database, _pool, mut client) = client_after_outage(unanswered_requests).await;

@@ -64,7 +64,7 @@ async fn a_connection_serves_until_a_fresh_password_replaces_it() {
 }
 
 #[tokio::test]
-async fn a_read_only_connection_replaces_nothing() {
+async fn a_read_only_connection_does_not_replace_a_working_connection() {
     let (database, proxy, admin) = proxied_pool_of(1);
     let mut client = Client::connect(&short_lived(&url(&proxy, database.name()))).await;
     let fence =

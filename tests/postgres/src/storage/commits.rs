@@ -110,12 +110,12 @@ async fn check_missing_standby(mode: Option<&str>) {
 }
 
 #[tokio::test]
-async fn a_missing_standby_holds_six_sessions_and_loads_go_on() {
+async fn a_missing_synchronous_standby_blocks_six_sessions_but_no_load() {
     check_missing_standby(None).await;
 }
 
 #[tokio::test]
-async fn a_missing_standby_holds_six_sessions_behind_pgbouncer_too() {
+async fn a_missing_synchronous_standby_blocks_six_sessions_behind_pgbouncer() {
     check_missing_standby(Some("transaction")).await;
 }
 

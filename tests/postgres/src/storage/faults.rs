@@ -129,7 +129,7 @@ async fn a_trigger_that_raises_a_code_of_its_choice_fails_only_its_key() {
 }
 
 #[tokio::test]
-async fn an_owner_that_freezes_in_a_save_does_not_hold_up_the_next() {
+async fn an_owner_that_freezes_in_a_save_does_not_block_its_successor() {
     let (_database, pool, frozen) = counters().await;
     let next = Counters::connect(&pool, "counters").await.unwrap();
     let from = save(&frozen, 0, 0, None).await.unwrap();
@@ -188,7 +188,7 @@ async fn silent_connections_cost_one_timeout() {
 }
 
 #[tokio::test]
-async fn a_restart_between_calls_fails_none() {
+async fn a_server_restart_between_calls_fails_no_call() {
     let mut server = PostgresServer::start();
     let storage = Counters::connect(&pool(&server.url("postgres"), 1), "counters").await.unwrap();
     let from = save(&storage, 7, 1, None).await.unwrap();

@@ -66,7 +66,7 @@ async fn a_new_connection_uses_the_rotated_password() {
 }
 
 #[tokio::test]
-async fn a_replacement_needs_only_the_table_and_a_writable_server() {
+async fn a_replacement_connection_needs_only_the_table_and_a_writable_server() {
     const WARNING: &str = "PostgreSQL connection cannot be replaced";
     const LIFETIME: Duration = Duration::from_millis(50);
     let (database, admin, _) = counters().await;

@@ -140,7 +140,7 @@ async fn connect_warns_exactly_if_the_table_cannot_store_a_new_key() {
 }
 
 #[tokio::test]
-async fn a_table_name_stays_text() {
+async fn a_table_name_is_quoted_and_never_run_as_sql() {
     let (_database, pool, _) = counters().await;
     execute(&pool, "CREATE SCHEMA billing").await;
     // `writes` is also a name within the statement that saves.

@@ -80,7 +80,7 @@ async fn a_killed_primary_is_replaced_by_its_replica() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "real fault scenario"]
-async fn a_silent_primary_is_replaced_and_comes_back_without_ghosts() {
+async fn a_frozen_primary_is_replaced_and_its_return_counts_no_worker_twice() {
     let mut cluster = RedisCluster::with_replicas(1);
     let scene = settled(&cluster).await;
     let slot = cluster.slot(scene.name());
@@ -99,7 +99,7 @@ async fn a_silent_primary_is_replaced_and_comes_back_without_ghosts() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "real fault scenario"]
-async fn a_cluster_that_is_down_is_not_registered_in() {
+async fn registrations_fail_while_the_cluster_is_down_and_then_recover() {
     let mut cluster = RedisCluster::start();
     let scene = settled(&cluster).await;
     // The killed node's slots are uncovered, so the other nodes refuse requests too.
@@ -180,7 +180,7 @@ async fn at_each_step_of_a_migration_a_call_is_executed_once_or_not_at_all() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_that_was_closed_while_idle_costs_one_call_or_with_resp3_none() {
+async fn a_connection_closed_while_idle_fails_one_call_with_resp2_and_none_with_resp3() {
     let cluster = RedisCluster::start();
     for (protocol, executed) in [(RESP2, 0), (RESP3, 1)] {
         let hand = Hand { registry: registry(&cluster, protocol), ..Hand::new(&cluster) };
@@ -218,7 +218,7 @@ async fn a_connection_that_was_closed_while_idle_costs_one_call_or_with_resp3_no
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn retries_and_limits_of_the_application_are_not_used() {
+async fn the_retries_and_timeouts_of_the_cluster_builder_are_overridden() {
     let cluster = RedisCluster::start();
     let builder = ClusterClientBuilder::new(cluster.urls())
         .retries(5)
@@ -233,7 +233,7 @@ async fn retries_and_limits_of_the_application_are_not_used() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_password_that_is_missing_or_wrong_is_a_matter_of_configuration() {
+async fn a_missing_or_wrong_password_is_a_configuration_error() {
     let cluster = RedisCluster::start();
     let hand = Hand::new(&cluster);
     let url = |password: &str, node| {
@@ -257,7 +257,7 @@ async fn a_password_that_is_missing_or_wrong_is_a_matter_of_configuration() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_least_permissions_are_enough() {
+async fn the_minimal_acl_permissions_are_enough() {
     let cluster = RedisCluster::start();
     let hand = Hand::new(&cluster);
     let words = "ACL SETUSER worker on >secret ~{hand*}:* -@all +eval +evalsha +time +get +set \
@@ -272,7 +272,7 @@ async fn the_least_permissions_are_enough() {
 }
 
 #[test]
-fn a_cluster_that_cannot_be_is_refused() {
+fn a_cluster_without_nodes_is_refused() {
     let nothing: Vec<String> = Vec::new();
     assert!(RedisRegistry::from_cluster(ClusterClientBuilder::new(nothing)).is_err());
 }

@@ -34,14 +34,14 @@ async fn connects(url: &str) {
 }
 
 #[tokio::test]
-async fn by_either_protocol() {
+async fn the_registry_connects_with_resp2_and_resp3() {
     let server = RedisServer::start();
     connects(&format!("{}?protocol=resp2", server.url())).await;
     works(RedisRegistry::connect(format!("{}?protocol=resp3", server.url())).await.unwrap()).await;
 }
 
 #[tokio::test]
-async fn with_user_password_and_database() {
+async fn the_registry_connects_with_a_user_password_and_database() {
     let server = RedisServer::start();
     let rules = ["on", ">se:cret", "~*", "+@all"];
     server.command::<String>(&[&["ACL", "SETUSER", "worker"], &rules[..]].concat());
@@ -54,7 +54,7 @@ async fn with_user_password_and_database() {
 }
 
 #[tokio::test]
-async fn as_a_user_who_has_only_the_keys_of_the_group() {
+async fn the_registry_works_for_a_user_who_may_access_only_the_keys_of_the_group() {
     let server = RedisServer::start();
     // From docs/operations/redis.md.
     let rules = "on >secret ~{reached}:* -@all +eval +evalsha +time +info +get +hget +hgetall +hset +hdel \
@@ -96,7 +96,7 @@ fn service(answer: impl Fn(&[&str]) -> &'static str + Send + 'static) -> u16 {
 }
 
 #[tokio::test]
-async fn through_a_service_that_runs_no_scripts_without_keys() {
+async fn the_registry_connects_to_a_service_that_runs_no_scripts_without_keys() {
     let port = service(|words| match words {
         ["EVAL", _, "0", ..] => "-ERR Lua scripts without any input keys are not supported",
         ["EVAL", ..] => ":1",
@@ -114,7 +114,7 @@ async fn a_server_that_denies_all_connections_is_an_error_at_once() {
 }
 
 #[tokio::test]
-async fn through_a_unix_socket() {
+async fn the_registry_connects_through_a_unix_socket() {
     let directory = tempfile::tempdir().unwrap();
     let socket = directory.path().join("redis.sock");
     let path = socket.to_str().unwrap();
@@ -123,7 +123,7 @@ async fn through_a_unix_socket() {
 }
 
 #[tokio::test]
-async fn over_tls_with_an_authority_of_its_own() {
+async fn tls_works_with_a_private_certificate_authority_only_if_it_is_trusted() {
     let authority_key = rcgen::KeyPair::generate().unwrap();
     let mut parameters = rcgen::CertificateParams::new([]).unwrap();
     parameters.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
@@ -216,7 +216,7 @@ async fn warned(log: &Log, port: u16, reason: &str) {
 
 #[tokio::test]
 #[ignore = "real fault scenario"]
-async fn a_redis_that_is_away_is_waited_for() {
+async fn connect_waits_for_a_server_that_is_down() {
     let log = Log::default();
     let _logging = tracing::subscriber::set_default(log.clone());
     let mut server = RedisServer::start_with(&["--requirepass", "sesame"]);
@@ -287,7 +287,7 @@ async fn connect_waits_while_envoy_cannot_reach_redis() {
 }
 
 #[tokio::test]
-async fn a_time_out_limits_how_long_redis_is_waited_for() {
+async fn a_timeout_can_cancel_a_connect_that_waits_for_redis() {
     let port = Port::claim();
     let connecting = RedisRegistry::connect(format!("redis://127.0.0.1:{}", port.number()));
     assert!(tokio::time::timeout(Duration::from_millis(1), connecting).await.is_err());
@@ -295,7 +295,7 @@ async fn a_time_out_limits_how_long_redis_is_waited_for() {
 
 /// Processes that connect as the program of the README does.
 #[test]
-fn workers_that_start_before_redis_work_when_it_is_there() {
+fn workers_that_start_before_redis_get_leases_once_it_is_up() {
     const WORKERS: usize = 5;
     let mut server = RedisServer::start();
     server.kill();
@@ -319,7 +319,7 @@ fn workers_that_start_before_redis_work_when_it_is_there() {
 }
 
 #[tokio::test]
-async fn an_address_that_makes_no_sense_is_an_error() {
+async fn a_malformed_url_is_an_error() {
     for url in [
         "",
         "worker:sesame@localhost",
@@ -339,7 +339,7 @@ async fn an_address_that_makes_no_sense_is_an_error() {
 }
 
 #[test]
-fn a_password_is_not_shown() {
+fn debug_output_does_not_show_the_password() {
     let client = redis::Client::open("redis://worker:secret@127.0.0.1/").unwrap();
     assert!(!format!("{:?}", RedisRegistry::from_client(client)).contains("secret"));
 }
@@ -352,7 +352,7 @@ fn connections(server: &RedisServer) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_server_that_is_the_wrong_one_is_not_asked_again() {
+async fn the_registry_reconnects_when_its_primary_lacks_the_replicas_to_write() {
     let server = RedisServer::start();
     let registry = RedisRegistry::from_client(server.client());
     let set = |value: &str| {
@@ -373,7 +373,7 @@ async fn a_server_that_is_the_wrong_one_is_not_asked_again() {
 }
 
 #[test]
-fn a_counter_with_an_odd_value_is_no_closing_count() {
+fn a_counter_with_an_invalid_value_is_not_used_as_the_worker_count() {
     let server = RedisServer::start();
     let mut newcomers = Newcomers::of(group("odd", Duration::from_secs(1), None));
     let mut reply = newcomers.register(&server);
@@ -386,7 +386,7 @@ fn a_counter_with_an_odd_value_is_no_closing_count() {
 }
 
 #[tokio::test]
-async fn what_is_refused_after_counting_may_have_been_counted() {
+async fn a_script_error_after_the_increment_leaves_the_outcome_unknown() {
     let server = RedisServer::start();
     let grant = |rules: &[&str]| {
         server.command::<String>(&[&["ACL", "SETUSER", "worker"], rules].concat());

@@ -103,13 +103,13 @@ fn check_rolling_update(partitions: &'static str) {
 
 #[test]
 #[ignore = "long run in real time"]
-fn a_rolling_update_hands_places_over_with_pairs() {
+fn a_rolling_update_hands_work_to_successors_with_pairs() {
     check_rolling_update("0");
 }
 
 #[test]
 #[ignore = "long run in real time"]
-fn a_rolling_update_hands_places_over_with_partitions() {
+fn a_rolling_update_hands_work_to_successors_with_partitions() {
     check_rolling_update("256");
 }
 

@@ -12,7 +12,7 @@ use redis::aio::MultiplexedConnection;
 use super::register;
 
 #[tokio::test]
-async fn a_factory_is_any_function_that_gives_a_future() {
+async fn any_function_that_returns_a_connection_future_can_be_a_factory() {
     /// A static, so that the factories below need not capture the client.
     static CLIENT: OnceLock<redis::Client> = OnceLock::new();
 
@@ -43,7 +43,7 @@ async fn a_factory_is_any_function_that_gives_a_future() {
 }
 
 #[tokio::test]
-async fn errors_of_any_type_are_reported() {
+async fn factory_errors_of_any_type_are_reported() {
     type Failed<E> = Result<MultiplexedConnection, E>;
     let registries = [
         RedisRegistry::from_factory(async || Failed::Err("no password today")),
@@ -68,7 +68,7 @@ async fn errors_of_any_type_are_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_factory_that_reads_the_present_password_survives_its_change() {
+async fn a_factory_that_reads_the_current_password_survives_a_rotation() {
     let server = RedisServer::start();
     let set = |rules: &[&str]| {
         server.command::<String>(&[&["ACL", "SETUSER", "worker"], rules].concat());

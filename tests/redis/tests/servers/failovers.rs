@@ -122,7 +122,7 @@ async fn workers_follow_sentinels_away_from_a_frozen_primary() {
 
 #[tokio::test]
 #[ignore = "real fault scenario"]
-async fn dead_and_frozen_sentinels_are_passed_over_and_a_demoted_primary_is_left() {
+async fn the_registry_skips_dead_and_frozen_sentinels_and_leaves_a_demoted_primary() {
     let [old, new] = [(); 2].map(|()| RedisServer::start());
     let [dead, frozen, live] = [(); 3].map(|()| Sentinel::watching(old.port(), ""));
     let url = Sentinel::url_of(&[&dead, &frozen, &live]);

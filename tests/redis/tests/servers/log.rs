@@ -33,7 +33,7 @@ async fn a_script_is_logged_each_time_the_server_lacks_it() {
 }
 
 #[test]
-fn nothing_is_written_without_a_subscriber() {
+fn a_worker_prints_nothing_without_a_tracing_subscriber() {
     let mut server = RedisServer::start();
     let url = server.url();
     let quiet = || {

@@ -61,13 +61,13 @@ async fn survive_losses(lose: impl Fn(&RedisServer, u64)) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "real fault scenario"]
-async fn everything_flushed_in_every_interval() {
+async fn groups_survive_a_flush_in_every_interval() {
     survive_losses(|server, _| server.command(&["FLUSHALL"])).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "real fault scenario"]
-async fn the_open_counter_deleted_in_every_interval() {
+async fn groups_survive_the_deletion_of_the_current_counter_in_every_interval() {
     survive_losses(|server, open| {
         server.command::<u64>(&["DEL", &format!("{{pairs}}:{open}")]);
     })
@@ -76,7 +76,7 @@ async fn the_open_counter_deleted_in_every_interval() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "real fault scenario"]
-async fn the_guards_deleted_in_every_interval() {
+async fn groups_survive_the_deletion_of_the_guard_keys_in_every_interval() {
     survive_losses(|server, _| {
         server.command::<u64>(&["DEL", "{pairs}:guard", "{partitions}:guard"]);
     })
@@ -85,7 +85,7 @@ async fn the_guards_deleted_in_every_interval() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "real fault scenario"]
-async fn restarts_from_old_snapshots() {
+async fn groups_survive_restarts_from_old_snapshots() {
     let mut server = RedisServer::start();
     let groups = Groups::join(&server).await;
     let interval = groups.interval;
@@ -102,7 +102,7 @@ async fn restarts_from_old_snapshots() {
 }
 
 #[tokio::test]
-async fn a_counter_that_another_made_gets_an_end() {
+async fn a_counter_that_another_client_created_gets_an_expiry() {
     let server = RedisServer::start();
     let registry = RedisRegistry::from_client(server.client());
     let key = format!("{{by-hand}}:{}", server.present_interval(Timing::MAX_INTERVAL));

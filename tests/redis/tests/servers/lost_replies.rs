@@ -35,7 +35,7 @@ impl redis::aio::ConnectionLike for Preempted {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_reply_is_never_taken_for_a_request_that_was_not_sent() {
+async fn a_lost_reply_is_never_mistaken_for_a_request_that_was_not_sent() {
     let server = RedisServer::start();
     let proxy = FaultProxy::start(server.port());
     let client = redis::Client::open(("127.0.0.1", proxy.port())).unwrap();

@@ -48,7 +48,7 @@ async fn check<S: Sharing>(server: &RedisServer, group: &Group<S>) {
 /// so on a busy machine neighbours swap indices, which costs both their leases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long run in real time"]
-async fn workers_with_pairs_are_counted_once_and_come_to_own() {
+async fn workers_with_pairs_are_counted_once_and_get_leases() {
     let server = RedisServer::start();
     let config = config();
     let group = joined(&server, &config);
@@ -67,7 +67,7 @@ async fn workers_with_pairs_are_counted_once_and_come_to_own() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long run in real time"]
-async fn workers_of_a_partitioned_group_all_own_and_need_little_memory() {
+async fn workers_of_a_partitioned_group_all_get_leases_and_need_little_server_memory() {
     let server = RedisServer::start();
     let config = config().with_partitions(i32::try_from(2 * workers()).unwrap()).unwrap();
     let group = joined(&server, &config);

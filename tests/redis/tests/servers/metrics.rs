@@ -87,7 +87,7 @@ fn is(found: f64, expected: f64) -> bool {
 }
 
 #[tokio::test]
-async fn what_is_scraped_follows_the_server() {
+async fn scraped_metrics_follow_an_outage_and_the_recovery() {
     let mut server = RedisServer::start();
     let recommended_naming = false;
     let recorder = exporter(recommended_naming).build_recorder();
@@ -171,7 +171,7 @@ async fn a_request_that_hangs_is_scraped_as_one_expired_lease() {
 }
 
 #[tokio::test]
-async fn names_are_such_as_prometheus_expects() {
+async fn metric_names_follow_the_prometheus_conventions() {
     let pages = [false, true].map(|recommended_naming| {
         let recorder = exporter(recommended_naming).build_recorder();
         let config = Config::new("metrics", INTERVAL).unwrap();

@@ -22,7 +22,7 @@ fn witness(arguments: &[&str]) -> Process {
 }
 
 #[test]
-fn a_process_that_is_asked_to_end_leaves_in_order() {
+fn a_process_exits_gracefully_on_sigterm_or_sigint() {
     let server = RedisServer::start();
     for signal in [Signal::TERM, Signal::INT] {
         let mut witness = witness(&[&server.url(), "witness"]);
@@ -52,7 +52,7 @@ fn a_second_signal_ends_a_stubborn_process_unless_it_is_a_duplicate() {
 
 /// A process that wakes up after its lease has expired must never see that lease as live.
 #[test]
-fn after_a_suspend_the_lease_is_dead_from_the_first_moment_on() {
+fn a_resumed_process_never_sees_its_expired_lease_as_live() {
     let server = RedisServer::start();
     let witness = witness(&[&server.url(), "witness"]);
     witness.signal(Signal::STOP);

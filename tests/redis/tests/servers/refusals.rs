@@ -76,7 +76,7 @@ async fn a_token_that_the_script_cannot_raise_is_refused() {
 }
 
 #[tokio::test]
-async fn what_belongs_to_others_is_left_alone() {
+async fn foreign_data_in_the_guard_key_is_reported_and_left_unchanged() {
     let server = RedisServer::start();
     let registry = RedisRegistry::from_client(server.client());
     let key = "{others}:guard";
@@ -157,14 +157,14 @@ async fn are_enough<S: Sharing>(config: Config<S>, commands: &[&str]) -> RedisSe
 }
 
 #[tokio::test]
-async fn the_least_permissions_are_enough() {
+async fn the_minimal_acl_permissions_are_enough() {
     let config = Config::new("least", Duration::from_millis(300)).unwrap().with_gap(0.4).unwrap();
     are_enough(config.clone(), &PAIRS).await;
     are_enough(config.with_partitions(12).unwrap(), &PARTITIONS).await;
 }
 
 #[tokio::test]
-async fn a_permission_that_is_missing_is_said_and_leaves_nothing() {
+async fn a_missing_permission_is_a_configuration_error_and_leaves_no_lasting_key() {
     let server = RedisServer::start();
     for (group, first, commands) in all("missing") {
         // A first request does not need these two commands.
@@ -186,7 +186,7 @@ async fn a_permission_that_is_missing_is_said_and_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_user_without_dangerous_commands_is_told_of_info() {
+async fn a_user_without_dangerous_commands_gets_an_error_that_names_the_info_command() {
     let server = RedisServer::start();
     for (group, first, _) in all("safe") {
         let registry = grant(&server, "safe", &["+@all", "-@dangerous"]);

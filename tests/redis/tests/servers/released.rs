@@ -125,7 +125,7 @@ async fn replace(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "real fault scenario"]
-async fn workers_of_this_version_take_over_from_released_ones() {
+async fn current_workers_take_over_from_workers_of_the_released_version() {
     let server = RedisServer::start();
     let (old, new) =
         (Released::connect(&server).await, RedisRegistry::from_client(server.client()));
@@ -135,7 +135,7 @@ async fn workers_of_this_version_take_over_from_released_ones() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "real fault scenario"]
-async fn released_workers_take_over_from_those_of_this_version() {
+async fn workers_of_the_released_version_take_over_from_current_workers() {
     let server = RedisServer::start();
     let (old, new) =
         (Released::connect(&server).await, RedisRegistry::from_client(server.client()));
@@ -145,7 +145,7 @@ async fn released_workers_take_over_from_those_of_this_version() {
 
 /// With pairs, both versions work side by side, and neither is refused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn workers_of_both_versions_share_by_pairs() {
+async fn released_and_current_workers_share_one_group_with_pairs() {
     let server = RedisServer::start();
     let (old, new) =
         (Released::connect(&server).await, RedisRegistry::from_client(server.client()));

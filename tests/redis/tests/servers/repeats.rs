@@ -79,7 +79,7 @@ impl OpenInterval {
 }
 
 #[tokio::test]
-async fn a_blip_costs_nothing_on_tokio() {
+async fn a_retry_after_a_brief_fault_is_counted_once_on_tokio() {
     check_blips_cost_nothing(async |port| {
         RedisRegistry::from_client(redis::Client::open(("127.0.0.1", port)).unwrap())
     })
@@ -87,7 +87,7 @@ async fn a_blip_costs_nothing_on_tokio() {
 }
 
 #[test]
-fn a_repeat_gets_the_first_answer_with_the_current_time_whoever_counts_in_between() {
+fn a_repeated_registration_gets_the_first_answer_with_the_current_time() {
     let open = OpenInterval::new();
     // The first opens the interval, and the second takes the fast path.
     let firsts = [open.register(1), open.register(2)];
@@ -142,7 +142,7 @@ fn a_repeat_under_a_new_stamp_is_counted_again() {
 
 /// The recreated counter then equals the count in the guard, which is the smallest possible loss.
 #[test]
-fn a_counter_that_is_lost_at_one_issues_its_index_again_only_under_a_new_stamp() {
+fn a_counter_lost_after_one_registration_reissues_the_index_only_under_a_new_stamp() {
     let open = OpenInterval::new();
     let first = open.register(1);
     open.server.command::<u32>(&["DEL", &open.counter_key(&first)]);
@@ -162,7 +162,7 @@ fn a_repeat_after_the_loss_of_the_guard_does_not_revive_the_old_stamp() {
 }
 
 #[test]
-fn a_repeat_has_a_deadline_too() {
+fn a_repeated_registration_is_refused_after_its_deadline() {
     let open = OpenInterval::new();
     let first = open.register(1);
     let error = open.register_until(1, Some(first.at)).unwrap_err();

@@ -131,14 +131,14 @@ impl Worker {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long run in real time"]
-async fn through_a_rolling_restart_each_task_runs_once_at_a_time_with_pairs() {
+async fn runs_of_a_task_never_overlap_in_a_rolling_restart_with_pairs() {
     let config = Config::new("restarted", INTERVAL).unwrap().with_gap(0.4).unwrap();
     rolling_restart(&config, Lease::owns).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long run in real time"]
-async fn through_a_rolling_restart_each_task_runs_once_at_a_time_with_partitions() {
+async fn runs_of_a_task_never_overlap_in_a_rolling_restart_with_partitions() {
     let config = Config::new("restarted", INTERVAL).unwrap();
     let config = config.with_partitions(TASKS.try_into().unwrap()).unwrap();
     rolling_restart(&config, |lease, task| lease.owns_partition(task.try_into().unwrap())).await;

@@ -94,7 +94,7 @@ fn same_answers(server: &RedisServer, seed: u64, partitions: Option<i32>, interv
 }
 
 #[test]
-fn registrations_and_hand_offs_come_to_the_same() {
+fn the_registration_and_hand_off_scripts_match_the_in_memory_store() {
     let server = RedisServer::start();
     for seed in seeds(4) {
         for partitions in [Some(12), None] {
@@ -114,7 +114,7 @@ fn register_all(both: &mut Both, workers: &[WorkerId]) -> Vec<Reply> {
 /// A worker whose place (its index) is above the closing count may return. That place must be free
 /// for others, even if the script has so much to clean up that the worker's fields still exist.
 #[test]
-fn a_place_above_the_closing_count_is_free() {
+fn an_index_above_the_final_count_of_an_interval_is_free_for_other_workers() {
     let server = RedisServer::start();
     let mut both = Both::new(&server, group("above", Duration::from_secs(1), Some(12)));
     let workers: Vec<_> = (0..40).map(|_| both.newcomer()).collect();
@@ -130,7 +130,7 @@ fn a_place_above_the_closing_count_is_free() {
 /// A standby whose reply was lost polls again. It must get the same place, however many other
 /// standbys there are.
 #[test]
-fn a_worker_that_asks_again_has_the_same_place() {
+fn a_standby_that_polls_again_gets_the_same_place() {
     let server = RedisServer::start();
     for partitions in [Some(12), None] {
         let mut both = Both::new(&server, group("again", Duration::from_secs(2), partitions));
@@ -195,7 +195,7 @@ fn a_repeated_release_does_not_offer_a_place_again() {
 }
 
 #[test]
-fn a_server_that_takes_another_identity_is_noticed() {
+fn a_change_of_the_servers_replication_id_is_detected() {
     let server = RedisServer::start();
     for partitions in [Some(12), None] {
         let mut both = Both::new(&server, group("identity", INTERVAL, partitions));
@@ -218,7 +218,7 @@ fn a_server_that_takes_another_identity_is_noticed() {
 /// A standby's poll costs the server the same, however many standbys there are. At most one standby
 /// per member may wait.
 #[test]
-fn a_crowd_that_stands_by_costs_no_more_for_each() {
+fn the_cost_of_a_standbys_poll_does_not_grow_with_the_number_of_standbys() {
     const MEMBERS: usize = 100;
     let server = RedisServer::start();
     let mut both = Both::new(&server, group("crowd", Duration::from_secs(2), None));

@@ -43,7 +43,7 @@ async fn sentinels_and_servers_have_their_own_credentials() {
 }
 
 #[tokio::test]
-async fn a_plain_url_of_a_sentinel_says_what_to_write() {
+async fn the_error_for_a_plain_url_of_a_sentinel_suggests_a_working_url() {
     let server = RedisServer::start();
     let sentinel = Sentinel::watching(server.port(), "");
     let address = sentinel.address();

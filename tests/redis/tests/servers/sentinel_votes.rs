@@ -99,7 +99,7 @@ async fn the_majority_wins_whether_the_wrong_sentinel_answers_first_or_last() {
 }
 
 #[tokio::test]
-async fn of_two_addresses_of_one_server_the_one_that_most_sentinels_name_wins() {
+async fn the_address_that_most_sentinels_name_wins_if_a_server_has_two() {
     let [primary, unrelated] = [(); 2].map(|()| RedisServer::start());
     let alias = FaultProxy::start(primary.port());
     let [one, two, odd] = [primary.port(), primary.port(), alias.port()].map(|port| {
@@ -127,7 +127,7 @@ async fn a_higher_epoch_beats_more_votes() {
 }
 
 #[tokio::test]
-async fn a_sentinel_that_names_a_replica_or_a_dead_address_is_passed_over() {
+async fn a_sentinel_that_names_a_replica_or_a_dead_address_is_skipped() {
     let primary = RedisServer::start();
     let (replica, nobody) = (replica_of(&primary), Port::claim());
     let [one, two] = [(); 2].map(|()| watching(&primary, ""));

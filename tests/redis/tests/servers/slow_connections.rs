@@ -69,7 +69,7 @@ async fn a_retry_finishes_the_attempt_of_a_cancelled_request() {
 }
 
 #[tokio::test]
-async fn a_silent_attempt_does_not_hold_up_the_next() {
+async fn an_unanswered_connection_attempt_does_not_block_the_next_attempt() {
     let server = RedisServer::start();
     for kind in KINDS {
         let proxy = FaultProxy::start(server.port());
@@ -84,7 +84,7 @@ async fn a_silent_attempt_does_not_hold_up_the_next() {
 }
 
 #[tokio::test]
-async fn a_kept_attempt_does_not_lead_back_to_a_replaced_server() {
+async fn a_pending_connection_attempt_does_not_lead_back_to_a_replaced_server() {
     let [old, new] = [(); 2].map(|()| RedisServer::start());
     for kind in KINDS {
         let proxy = FaultProxy::start(old.port());

@@ -31,20 +31,20 @@ const ON_BOTH_SIDES: Replicas = Replicas { total: 3, cut_off: 1 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "real fault scenario: waits for a failover with the manual's timeouts"]
-async fn pairs_have_one_owner_with_the_manuals_settings() {
+async fn tasks_have_one_owner_with_pairs_and_the_recommended_settings() {
     split_and_heal(&pairs(), RECOMMENDED).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "real fault scenario: waits for a failover with the manual's timeouts"]
-async fn partitions_have_one_owner_with_the_manuals_settings() {
+async fn partitions_have_one_owner_with_the_recommended_settings() {
     split_and_heal(&partitions(), RECOMMENDED).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "real fault scenario: waits for a failover with the manual's timeouts"]
 #[should_panic(expected = "two owners: task")]
-async fn pairs_have_two_owners_if_both_sides_can_write() {
+async fn tasks_have_two_owners_with_pairs_if_both_sides_can_write() {
     split_and_heal(&pairs(), ON_BOTH_SIDES).await;
 }
 

@@ -21,7 +21,7 @@ pub(crate) fn enforce(script: &str) -> String {
 }
 
 #[test]
-fn the_guard_rejects_a_number() {
+fn an_instrumented_script_rejects_an_unformatted_number_argument() {
     let script = enforce("return select(2, pcall(redis.pcall, 'PEXPIRE', 'key', 70000 / 2))");
     let error: String = RedisServer::start().command(&["EVAL", &script, "0"]);
     assert!(error.contains("unformatted number in PEXPIRE"), "{error}");

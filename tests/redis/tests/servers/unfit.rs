@@ -74,7 +74,7 @@ async fn a_server_that_cannot_tell_whether_it_lost_writes_is_refused() {
 /// A server's replication id changes when its first replica attaches, just as in a failover or a
 /// restart. The scripts must not take that for data loss.
 #[test]
-fn the_first_replica_costs_nothing() {
+fn attaching_the_first_replica_is_not_mistaken_for_data_loss() {
     for group in both() {
         let server = RedisServer::start_with(&["--repl-diskless-sync-delay", "0"]);
         let mut newcomers = Newcomers::of(group);
@@ -93,7 +93,7 @@ fn the_first_replica_costs_nothing() {
 }
 
 #[tokio::test]
-async fn a_clock_that_was_set_back_is_told_until_it_has_caught_up() {
+async fn a_server_clock_that_was_set_back_causes_a_warning_until_it_has_caught_up() {
     let server = RedisServer::start();
     let registry = RedisRegistry::from_client(server.client());
     for group in both() {
@@ -121,7 +121,7 @@ async fn a_clock_that_was_set_back_is_told_until_it_has_caught_up() {
 }
 
 #[test]
-fn a_server_whose_scripts_may_write_without_replicas_is_told() {
+fn a_server_whose_scripts_may_write_without_replicas_causes_a_warning() {
     let server = RedisServer::start_with(&["--repl-diskless-sync-delay", "0"]);
     let port = server.port().to_string();
     let _replica = RedisServer::start_with(&["--replicaof", "127.0.0.1", &port]);

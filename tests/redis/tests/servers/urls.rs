@@ -9,7 +9,7 @@ use super::register;
 const WARNING: &str = "URL parameter is ignored";
 
 #[tokio::test]
-async fn an_ignored_database_is_a_warning_and_stays_ignored() {
+async fn a_database_parameter_is_ignored_with_a_warning() {
     let server = RedisServer::start();
     server.command::<String>(&["ACL", "SETUSER", "worker", "on", ">sesame", "~*", "+@all"]);
     let log = Log::default();
@@ -41,7 +41,7 @@ async fn log_while_waiting(url: &str) -> Log {
 }
 
 #[tokio::test]
-async fn the_warning_does_not_wait_for_the_server() {
+async fn an_ignored_parameter_is_logged_before_the_server_is_reachable() {
     let closed = Port::claim();
     let log = log_while_waiting(&format!("redis://127.0.0.1:{}?ssl=true", closed.number())).await;
     assert!(log.find(WARNING).unwrap().fields["remedy"].contains("rediss://"));

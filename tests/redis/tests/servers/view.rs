@@ -189,7 +189,7 @@ async fn data_loss_between_pages_fails_the_read() {
 }
 
 #[tokio::test]
-async fn a_member_that_misses_many_answers_is_silent() {
+async fn a_member_is_overdue_after_the_store_has_answered_others_many_times() {
     let server = RedisServer::start();
     let mut workers = Workers::start(&server);
     for _ in 0..20 {
@@ -200,7 +200,7 @@ async fn a_member_that_misses_many_answers_is_silent() {
 }
 
 #[tokio::test]
-async fn the_eager_polls_of_a_worker_with_an_address_make_no_healthy_member_silent() {
+async fn the_eager_polls_of_a_worker_with_an_address_make_no_healthy_member_overdue() {
     let server = RedisServer::start();
     let registry = RedisRegistry::from_client(server.client());
     let mut workers = Workers::start(&server);
@@ -227,7 +227,7 @@ async fn the_eager_polls_of_a_worker_with_an_address_make_no_healthy_member_sile
 
 /// A group that falls back to sharing by count keeps the parts of its last plan in the registry.
 #[tokio::test]
-async fn a_part_that_nobody_follows_does_not_hide_a_silent_member() {
+async fn a_leftover_part_of_an_unused_plan_does_not_hide_an_overdue_member() {
     let server = RedisServer::start();
     let registry = RedisRegistry::from_client(server.client());
     let mut workers = Workers::start(&server);

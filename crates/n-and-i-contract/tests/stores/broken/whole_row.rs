@@ -64,7 +64,7 @@ async fn check(view_takes_lock: bool) -> Result<Report, Breaches> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_view_that_saves_the_table_passes_only_under_the_lock_of_requests() {
+async fn a_view_that_rewrites_the_lease_table_passes_only_if_it_locks_out_lease_requests() {
     check(true).await.unwrap();
     let breaches = check(false).await.expect_err("it undoes requests");
     assert!(super::found_by_partitions(&breaches).contains(&Check::Concurrent), "{breaches}");

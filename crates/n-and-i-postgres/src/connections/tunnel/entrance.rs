@@ -83,7 +83,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_database_replaces_the_secret() {
+    fn the_database_name_replaces_the_secret_in_the_startup_message() {
         let entrance = entrance();
         let message = startup(entrance.secret());
         assert_eq!(block_on(entrance.admit(&message[..])), Some(startup("feeds")));

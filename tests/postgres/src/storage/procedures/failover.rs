@@ -77,7 +77,7 @@ async fn a_synchronous_standby_has_every_acknowledged_write() {
 
 #[tokio::test]
 #[ignore = "real fault scenario"]
-async fn a_local_commit_is_acknowledged_and_lost() {
+async fn a_failover_loses_an_acknowledged_write_if_synchronous_commit_is_local() {
     let mut servers = Servers::start(&[SYNCHRONOUS, "synchronous_commit=local"]).await;
     servers.standby.stop();
     update(&servers.storage, KEY, |balance| *balance = 100).await;

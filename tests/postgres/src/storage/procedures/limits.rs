@@ -38,7 +38,7 @@ async fn a_tagged_enum_around_integer_keys_loads_from_json_but_not_from_jsonb() 
 }
 
 #[tokio::test]
-async fn a_nul_in_one_value_fails_a_query_for_another_member() {
+async fn a_nul_in_one_json_field_fails_a_query_for_another_field() {
     let database = Database::new();
     let pool = database.pool(1);
     let storage = accounts::<Value>(&pool).await;

@@ -54,7 +54,7 @@ where
 }
 
 #[tokio::test]
-async fn an_old_release_drops_a_new_field_unless_it_has_the_map() {
+async fn an_old_release_drops_a_new_field_unless_it_has_a_catch_all_map() {
     let database = Database::new();
     let new = roll_back::<Old, New<u64>>(&database, |account| account.added = 5).await;
     assert_eq!(load(&new, KEY).await.added, 0);
@@ -79,7 +79,7 @@ async fn a_field_that_is_deployed_first_survives_the_rollback_of_either_step() {
 }
 
 #[tokio::test]
-async fn a_nested_struct_needs_a_map_of_its_own() {
+async fn a_nested_struct_needs_its_own_catch_all_map() {
     let database = Database::new();
     let set = |outer: &mut Outer<New<u64>>| outer.inner.added = 5;
     let new = roll_back::<Outer<Old>, Outer<New<u64>>>(&database, set).await;
@@ -90,7 +90,7 @@ async fn a_nested_struct_needs_a_map_of_its_own() {
 }
 
 #[tokio::test]
-async fn the_map_does_not_help_with_a_new_variant() {
+async fn an_old_release_cannot_load_a_new_enum_variant() {
     #[derive(Clone, Default, Serialize, Deserialize)]
     enum OldStatus {
         #[default]
@@ -110,7 +110,7 @@ async fn the_map_does_not_help_with_a_new_variant() {
 }
 
 #[tokio::test]
-async fn the_map_rounds_an_integer_beyond_64_bits() {
+async fn a_catch_all_map_rounds_an_integer_beyond_64_bits() {
     let database = Database::new();
     let largest = u128::from(u64::MAX);
     let new = roll_back::<OldWithMap, New<u128>>(&database, |value| value.added = largest).await;
@@ -123,7 +123,7 @@ async fn the_map_rounds_an_integer_beyond_64_bits() {
 }
 
 #[tokio::test]
-async fn the_map_sorts_the_members_of_an_unknown_field() {
+async fn a_catch_all_map_reorders_the_members_of_an_unknown_field() {
     let database = Database::new();
     let set = |account: &mut New<Tagged>| account.added = Tagged::ByNumber([(1, 2)].into());
     let new = roll_back::<OldWithMap, New<Tagged>>(&database, set).await;

@@ -184,13 +184,13 @@ fn config() -> Config {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_by_pairs_is_upgraded_and_rolled_back() {
+async fn a_group_with_pairs_is_upgraded_and_rolled_back() {
     // The wide gap tolerates delays on a busy machine.
     upgrade_and_roll_back(OF_E2BE5B0, config().with_gap(0.4).unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_by_pairs_with_receipts_is_upgraded_and_rolled_back() {
+async fn a_group_with_pairs_and_receipts_is_upgraded_and_rolled_back() {
     upgrade_and_roll_back(OF_BBE39788, config().with_gap(0.4).unwrap()).await;
 }
 
@@ -262,12 +262,12 @@ macro_rules! groups_with_partitions {
             use super::*;
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn a_group_by_count_is_upgraded_and_rolled_back() {
+            async fn a_group_balanced_by_count_is_upgraded_and_rolled_back() {
                 upgrade_and_roll_back($release, config().with_partitions(12).unwrap()).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn a_group_by_load_is_upgraded_and_rolled_back() {
+            async fn a_group_balanced_by_load_is_upgraded_and_rolled_back() {
                 let config = config().with_partitions(12).unwrap().with_load_balancing();
                 upgrade_and_roll_back($release, config).await;
             }

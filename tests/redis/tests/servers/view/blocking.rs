@@ -47,7 +47,7 @@ fn a_view_is_read_page_by_page() {
 }
 
 #[test]
-fn a_failed_exchange_keeps_no_pages() {
+fn a_failed_view_exchange_discards_the_pages_it_has_read() {
     let server = RedisServer::start();
     let mut workers = three_pages(&server, &"x".repeat(Note::MAX_LEN));
     let mut exchange = ViewExchange::new(&group(), &ViewRequest::Read).unwrap();
@@ -59,7 +59,7 @@ fn a_failed_exchange_keeps_no_pages() {
 }
 
 #[test]
-fn groups_are_listed() {
+fn a_blocking_client_can_list_the_groups() {
     let server = RedisServer::start();
     let mut workers = Workers::start(&server);
     let scan = workers.connection.scan_match(scripts::guard_pattern("")).unwrap();
