@@ -38,6 +38,7 @@
 //!   the [`Table`](n_and_i::partitions::Table), the same for all workers. A store with replicas
 //!   passes this suite with a constant ID or with `None`, but can then give a task two owners. With
 //!   pairs, stamps must be lost together with their counts.
+//! - A failover must stop the old primary before the new one accepts writes.
 //! - If a save fails, as after a connection reset, return the error, or repeat the load and the
 //!   answer too. Never repeat only the save, and never ignore its error.
 //! - No client or proxy may retry a registration.

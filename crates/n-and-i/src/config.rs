@@ -165,6 +165,9 @@ impl Config<Partitions> {
     /// The address must lead to this worker alone. The worker logs a warning if it is a wildcard
     /// such as `0.0.0.0`, or if a lookup shows that another member has the same.
     ///
+    /// Use a port that no other service uses, or TLS. After a crash, the IP address can pass to
+    /// another server, which then gets this worker's requests for about two intervals.
+    ///
     /// # Errors
     /// If the address is empty, is longer than 255 bytes, or contains control characters.
     #[doc(alias = "advertise")]

@@ -59,7 +59,8 @@ pub trait LeaseStore: Send + Sync + 'static {
     /// 2. Call [`Table::answer`](crate::partitions::Table::answer) with `group.terms().into()`, and
     ///    with a server id. The id must be the same for all workers, and must change whenever commits
     ///    may have been lost. **With replicas, a constant id can give a task two owners.** Read it from
-    ///    the server in this transaction, for example from its identity and its start time.
+    ///    the server in this transaction, for example from its identity and its start time. A
+    ///    failover must also stop the old primary, because no id protects from two primaries.
     /// 3. Save the table, and commit before you return the answer.
     ///
     /// If a step fails, as after a connection reset, **return the error, or repeat all three steps.**

@@ -233,9 +233,14 @@ pub(crate) async fn concurrent<R: Registry, T: Runtime>(group: &mut Group<'_, R,
     let mut numbers = vec![(scripted_workers[0].request.era, scripted_workers[0].answer)];
     let author = scripted_workers[0].request.worker;
     let mut note = 0;
-    for _ in 0..ROUNDS {
+    for round in 0..2 * ROUNDS {
+        let has_notes = round >= ROUNDS;
         let requests = all.ask_all(&mut scripted_workers);
-        let answers = beside_notes(group, author, &mut note, requests).await?;
+        let answers = if has_notes {
+            beside_notes(group, author, &mut note, requests).await?
+        } else {
+            requests.await?
+        };
         let mut inconclusive = None;
         for (scripted, answer) in scripted_workers.iter_mut().zip(answers) {
             let number = match answer {
@@ -255,6 +260,9 @@ pub(crate) async fn concurrent<R: Registry, T: Runtime>(group: &mut Group<'_, R,
                     ));
                 }
                 Err(stop @ Stop::Breach(_)) => return Err(stop),
+                // Workers never write notes at this rate. A store with optimistic locking may run
+                // out of retries beside them, so only a wrong answer counts here.
+                Err(_) if has_notes => continue,
                 // The remaining answers may still show a breach.
                 Err(stop) => {
                     inconclusive = Some(stop);

@@ -1,6 +1,6 @@
 //! A store that keeps a group's table and notes in one row, and always saves the whole row.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -11,12 +11,24 @@ use n_and_i_tokio::Tokio;
 
 type Row = (Option<Table>, Notes);
 
+/// How the view's writes meet lease requests.
+#[derive(Clone, Copy, PartialEq)]
+enum Writes {
+    Locked,
+    Unlocked,
+    /// Locked, and a request fails if it finds a write waiting, as with a compare-and-swap that has
+    /// run out of retries.
+    Conflicting,
+}
+
 #[derive(Clone)]
 struct WholeRow {
     rows: Arc<Mutex<HashMap<String, Row>>>,
     /// Stands for the database's lock on the row.
     lock: Arc<tokio::sync::Mutex<()>>,
-    view_takes_lock: bool,
+    /// The groups for which a call of the view is under way.
+    views: Arc<Mutex<HashSet<String>>>,
+    writes: Writes,
     clock: Tokio,
 }
 
@@ -38,6 +50,9 @@ impl LeaseStore for WholeRow {
 
     async fn execute(&self, group: &Group, request: Request) -> Result<Answer, RegistrationError> {
         let _locked = self.lock.lock().await;
+        if self.writes == Writes::Conflicting && self.views.lock().unwrap().contains(group.tag()) {
+            return Err(RegistrationError::NotExecuted("conflict".into()));
+        }
         let answer = self.update(group, |(table, notes), now| {
             let mut answer = Table::answer(table, group.terms().into(), &request, now, Some(0));
             notes.annotate(table.as_ref(), request.worker, &mut answer);
@@ -51,21 +66,36 @@ impl LeaseStore for WholeRow {
         group: &Group,
         request: ViewRequest,
     ) -> Result<ViewReply, RegistrationError> {
-        let _locked = if self.view_takes_lock { Some(self.lock.lock().await) } else { None };
+        self.views.lock().unwrap().insert(group.tag().to_owned());
+        let takes_lock = self.writes != Writes::Unlocked;
+        let _locked = if takes_lock { Some(self.lock.lock().await) } else { None };
         let answer = |(table, notes): &mut Row, now| notes.answer(table.as_ref(), &request, now);
-        Ok(self.update(group, answer).await)
+        let reply = self.update(group, answer).await;
+        self.views.lock().unwrap().remove(group.tag());
+        Ok(reply)
     }
 }
 
-async fn check(view_takes_lock: bool) -> Result<Report, Breaches> {
+async fn check(writes: Writes) -> Result<Report, Breaches> {
     let clock = Tokio::with_tokio_clock();
-    let store = WholeRow { rows: Arc::default(), lock: Arc::default(), view_takes_lock, clock };
+    let store = WholeRow {
+        rows: Arc::default(),
+        lock: Arc::default(),
+        views: Arc::default(),
+        writes,
+        clock,
+    };
     Contract::new().check(Tokio::with_tokio_clock(), async || store.clone()).await
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_view_that_rewrites_the_lease_table_passes_only_if_it_locks_out_lease_requests() {
-    check(true).await.unwrap();
-    let breaches = check(false).await.expect_err("it undoes requests");
+async fn a_view_that_saves_the_table_without_the_lock_is_caught() {
+    check(Writes::Locked).await.unwrap();
+    let breaches = check(Writes::Unlocked).await.expect_err("it undoes requests");
     assert!(super::found_by_partitions(&breaches).contains(&Check::Concurrent), "{breaches}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_may_refuse_requests_that_conflict_with_a_stream_of_notes() {
+    check(Writes::Conflicting).await.unwrap();
 }

@@ -11,7 +11,7 @@ use redis::RedisResult;
 use redis::aio::MultiplexedConnection;
 use tokio::time::Instant;
 
-use super::{BOUNDED_SCAN, ScannedKeys, is_server_error, optional, scan_keys};
+use super::{BOUNDED_SCAN, ScannedKeys, optional, scan_keys};
 use crate::inspect::finding::Finding;
 
 /// How many intervals Redis keeps a counter of ours.
@@ -146,8 +146,9 @@ impl CounterScan {
             Ok(ScannedKeys { keys, .. }) => {
                 (keys, Some("the search covers only some of the keys".to_owned()))
             }
-            Err(error) if is_server_error(&error) => (Vec::new(), Some(format!("SCAN: {error}"))),
-            Err(error) => return Err(error),
+            // A denied or slow scan is no fault of the group. If the connection has broken, the next
+            // command shows that.
+            Err(error) => (Vec::new(), Some(format!("SCAN: {error}"))),
         };
         let intervals =
             keys.iter().filter_map(|key| key.strip_prefix(group.tag())?.parse::<u64>().ok());
