@@ -112,7 +112,8 @@ fn start(server: &Server, style: Loop) -> Handle {
         Ok::<_, Infallible>(())
     };
     let load = async |owned: Vec<i32>| {
-        Ok::<_, Infallible>(Vec::from_iter(owned.into_iter().map(|key| (key, ()))))
+        let tasks: Vec<_> = owned.into_iter().map(|key| (key, ())).collect();
+        Ok::<_, Infallible>(tasks)
     };
     match style {
         Loop::Next => drop(spawn_boxed(async move { while peers.next().await.is_some() {} })),

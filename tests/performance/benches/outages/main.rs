@@ -61,10 +61,10 @@ fn measure<S: Server>(outage: Outage, length: Duration) -> Vec<Duration> {
     let mut site = Site::<S>::prepare(outage);
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime = runtime.expect("a runtime");
-    let mut cells = Vec::new();
+    let mut cells: Vec<Vec<Group>> = Vec::new();
     for &client in S::CLIENTS {
         let start = |number| runtime.block_on(Group::start(client, site.address(), number));
-        cells.push(Vec::from_iter((0..GROUPS_PER_CELL).map(start)));
+        cells.push((0..GROUPS_PER_CELL).map(start).collect());
     }
     let groups = || cells.iter().flatten();
     eventually("all groups settle", || groups().all(Group::is_settled).then_some(()));
