@@ -1,7 +1,7 @@
 //! How long refused workers wait for a group with other parameters, once its workers are gone.
 //!
-//! The wait is rule 10 of each protocol in `docs/internals`. It is safe, so nothing shortens it, but
-//! after a long interval it looks like a hang.
+//! The wait is rule 10 of each protocol in `docs/internals`. It is safe, so nothing shortens it,
+//! but after a long interval it looks like a hang.
 
 use std::time::Duration;
 
@@ -19,8 +19,8 @@ pub(super) fn longest_wait_seconds(old: Terms, new: Terms) -> u64 {
     let new_interval = new.interval_millis();
     let longer = old_interval.max(new_interval);
     let for_old_group = match (old.partitions(), new.partitions()) {
-        // A lease, plus the margin for drift. If the old key expires just before that wait ends, the
-        // workers cannot tell that from data loss, and wait as long again.
+        // A lease, plus the margin for drift. If the old key expires just before that wait ends,
+        // the workers cannot tell that from data loss, and wait as long again.
         (_, Some(_)) => 2 * (2 * longer + longer / 32),
         // Redis keeps the key of pairs for three intervals, and a lease table for up to seven.
         // Workers with pairs wait until it has then stayed absent for one more. Then they wait for

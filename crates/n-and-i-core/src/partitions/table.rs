@@ -46,9 +46,9 @@ impl Table {
     /// - `server` identifies the running server. It must be the same for all workers, and must
     ///   change whenever the registry may have lost writes, as in a restart or a failover.
     ///
-    ///   Pass `None` only if the registry cannot detect that. The answers are then numbered by `at`,
-    ///   and **a task can have two owners** unless a failover loses at most the writes of the last
-    ///   tenth of an interval, and takes longer than the clock skew between the servers.
+    ///   Pass `None` only if the registry cannot detect that. The answers are then numbered by
+    ///   `at`, and **a task can have two owners** unless a failover loses at most the writes of the
+    ///   last tenth of an interval, and takes longer than the clock skew between the servers.
     pub fn answer(
         kept: &mut Option<Self>,
         terms: Terms,

@@ -57,15 +57,17 @@ pub trait LeaseStore: Send + Sync + 'static {
     /// 1. Load the table that is stored under [`Group::tag`], if any, and then read the store's
     ///    clock. If the store has none, read the system clock. The workers' clocks need not agree.
     /// 2. Call [`Table::answer`](crate::partitions::Table::answer) with `group.terms().into()`, and
-    ///    with a server id. The id must be the same for all workers, and must change whenever commits
-    ///    may have been lost. **With replicas, a constant id can give a task two owners.** Read it from
-    ///    the server in this transaction, for example from its identity and its start time. A
-    ///    failover must also stop the old primary, because no id protects from two primaries.
+    ///    with a server id. The id must be the same for all workers, and must change whenever
+    ///    commits may have been lost. **With replicas, a constant id can give a task two owners.**
+    ///    Read it from the server in this transaction, for example from its identity and its start
+    ///    time. A failover must also stop the old primary, because no id protects from two
+    ///    primaries.
     /// 3. Save the table, and commit before you return the answer.
     ///
-    /// If a step fails, as after a connection reset, **return the error, or repeat all three steps.**
-    /// Repeating only the save would overwrite the requests that came in between. Ignoring its error
-    /// would grant partitions that the store does not know of. Both give a task two owners.
+    /// If a step fails, as after a connection reset, **return the error, or repeat all three
+    /// steps.** Repeating only the save would overwrite the requests that came in between. Ignoring
+    /// its error would grant partitions that the store does not know of. Both give a task two
+    /// owners.
     ///
     /// The worker drops the future on a timeout. It is safe if the request still commits later,
     /// because the table ignores it once it has seen a newer one from that worker.

@@ -96,8 +96,8 @@ enum Finished {
     AfterTheJobs,
 }
 
-/// Replaces a worker with such a loop. Returns how many seconds after the stop the successor starts,
-/// and the number of warnings.
+/// Replaces a worker with such a loop. Returns how many seconds after the stop the successor
+/// starts, and the number of warnings.
 async fn replace_loop<S: Clone + 'static>(config: Config<S>, finished: Finished) -> (f64, usize) {
     let log = Log::default();
     let _logging = set_default(log.clone());
@@ -140,8 +140,8 @@ async fn a_stored_lease_delays_nobody_if_finished_follows_each_next() {
     }
 }
 
-/// If `finished` also forgot the current lease, a loop that spawns its new jobs, awaits the old ones
-/// and then calls it would release tasks that still run.
+/// If `finished` also forgot the current lease, a loop that spawns its new jobs, awaits the old
+/// ones and then calls it would release tasks that still run.
 #[tokio::test(start_paused = true)]
 async fn finished_does_not_cover_a_change_that_was_not_read_yet() {
     let (waited, warnings) = replace_loop(partitions(4), Finished::AfterTheJobs).await;

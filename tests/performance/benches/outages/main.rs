@@ -5,8 +5,8 @@
 //!
 //! Each outage has its own Redis and its own PostgreSQL, and all outages run side by side. Each
 //! client runs several groups, whose workers renew at different moments. A cell is the loss of its
-//! worst group, in seconds of the whole group's work: if half of the partitions pause for 10 s, that
-//! is 5 s. The benchmark fails if a partition has two owners, or if a group does not recover.
+//! worst group, in seconds of the whole group's work: if half of the partitions pause for 10 s,
+//! that is 5 s. The benchmark fails if a partition has two owners, or if a group does not recover.
 
 mod client;
 mod group;

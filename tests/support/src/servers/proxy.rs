@@ -28,6 +28,7 @@ struct State {
     /// data.
     age: AtomicU32,
     silences_new: AtomicBool,
+    hangs_scans: AtomicBool,
     is_cut: AtomicBool,
     is_stalled: AtomicBool,
     opening_delay_millis: AtomicU64,
@@ -86,6 +87,11 @@ impl FaultProxy {
     /// Sets whether new connections are accepted and then stay silent for ever.
     pub fn silence_new(&self, is_silent: bool) {
         self.state.silences_new.store(is_silent, Ordering::SeqCst);
+    }
+
+    /// Makes the open connections silent at the next `SCAN`, as if that took for ever.
+    pub fn hang_scans(&self) {
+        self.state.hangs_scans.store(true, Ordering::SeqCst);
     }
 
     /// Holds back the first bytes of each new connection. To a client whose handshake waits for an
@@ -174,6 +180,10 @@ impl State {
         const SHA_LENGTH: usize = 40;
         const LOADING: &str = "return {err = 'LOADING Redis is loading the dataset in memory'}";
 
+        if self.hangs_scans.load(Ordering::SeqCst) && position_of(b"SCAN\r\n", request).is_some() {
+            self.age.fetch_add(1, Ordering::SeqCst);
+            return Fate::Swallowed;
+        }
         let Some(start) = position_of(COMMAND, request) else { return Fate::Passed };
         if self.take_fault(&self.requests_to_lose) {
             return Fate::Lost;

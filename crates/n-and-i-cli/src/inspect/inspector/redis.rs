@@ -145,15 +145,6 @@ impl RedisSource {
 
         let now_millis = raw.as_ref().map_or(0, |(now, ..)| now / 1_000);
         let terms = raw.and_then(|raw| examine(analyzer, report, raw, table));
-        if let Some(terms) = terms
-            && report.state != Some(State::Absent)
-        {
-            let group = analyzer.config.group();
-            let scan = &mut self.counter_scan;
-            let finding = foreign::find(&mut connection, scan, group, terms, now_millis).await?;
-            report.unchecked.extend(scan.note());
-            report.findings.extend(finding);
-        }
         let protocol = match analyzer.partitions.or(terms.and_then(Terms::partitions)) {
             Some(_) => Protocol::Partitions,
             None if terms.is_some() => Protocol::Pairs,
@@ -169,6 +160,16 @@ impl RedisSource {
             && !report.notes.iter().any(|note| note == NO_LOSS_DETECTION)
         {
             report.notes.push(NO_LOSS_DETECTION.to_owned());
+        }
+        // This comes last, because further commands would queue behind a scan that has timed out.
+        if let Some(terms) = terms
+            && report.state != Some(State::Absent)
+        {
+            let group = analyzer.config.group();
+            let scan = &mut self.counter_scan;
+            let finding = foreign::find(&mut connection, scan, group, terms, now_millis).await?;
+            report.unchecked.extend(scan.note());
+            report.findings.extend(finding);
         }
         report.findings.extend(trial.finding(analyzer.config.group(), &about_server));
         report.findings.extend(about_server);

@@ -27,8 +27,8 @@ fn start(link: Link, terms: Terms) -> JoinHandle<()> {
 }
 
 /// Returns the seconds until the `new` worker owns something, from its start or from the crash of
-/// the `old` worker, whichever is later. It starts `delay` old intervals after that crash, or before
-/// it if `delay` is negative.
+/// the `old` worker, whichever is later. It starts `delay` old intervals after that crash, or
+/// before it if `delay` is negative.
 async fn measure_wait(old: Terms, new: Terms, delay: f64) -> f64 {
     let server = Server::new();
     let old_link = server.link();

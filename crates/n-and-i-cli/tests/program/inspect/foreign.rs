@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use n_and_i::Config;
 use n_and_i::partitions::Says;
-use n_and_i_test_support::{RedisServer, eventually};
+use n_and_i_test_support::{FaultProxy, RedisServer, eventually};
 
 use super::scripted::{Store, Worker};
 use super::{has_problems, report, settled_report, worker};
@@ -121,5 +121,16 @@ fn a_scan_that_is_cut_short_or_denied_is_named_as_unchecked() {
         assert!(unchecked().contains("another interval: the search covers only some"));
         server.command::<()>(&["ACL", "SETUSER", "default", "-scan"]);
         assert!(unchecked().contains("another interval: SCAN"));
+    });
+}
+
+#[test]
+fn a_scan_that_hangs_is_reported_as_unchecked_and_not_as_a_finding() {
+    beside_a_group(|server| {
+        let proxy = FaultProxy::start(server.port());
+        proxy.hang_scans();
+        let report = report(&format!("redis://127.0.0.1:{}", proxy.port()), &["--prefix", PREFIX]);
+        has_problems(&report, &[]);
+        assert!(report["unchecked"].to_string().contains("another interval: SCAN"), "{report}");
     });
 }

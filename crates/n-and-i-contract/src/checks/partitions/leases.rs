@@ -189,12 +189,12 @@ pub(crate) async fn tokens<R: Registry, T: Runtime>(group: &mut Group<'_, R, T>)
     Ok(None)
 }
 
-/// Runs `requests`, and meanwhile writes one note after another for this worker. `number` is that of
-/// its latest note.
+/// Runs `requests`, and meanwhile writes one note after another for this worker. `number` is that
+/// of its latest note.
 ///
 /// A store that saves the table along with the notes, without the requests' lock, then undoes some
-/// requests, and repeats their numbers. One write would not show that reliably: the next request may
-/// have loaded the table already, and then overwrites the stale one.
+/// requests, and repeats their numbers. One write would not show that reliably: the next request
+/// may have loaded the table already, and then overwrites the stale one.
 async fn beside_notes<R: Registry, T: Runtime, A>(
     group: &Group<'_, R, T>,
     worker: WorkerId,

@@ -33,7 +33,8 @@ struct WholeRow {
 }
 
 impl WholeRow {
-    /// Loads the row, changes it and saves it. Other requests can run between the load and the save.
+    /// Loads the row, changes it and saves it. Other requests can run between the load and the
+    /// save.
     async fn update<A>(&self, group: &Group, change: impl FnOnce(&mut Row, ServerTime) -> A) -> A {
         const EPOCH_MICROS: u64 = 1_800_000_000_000_000;
         let mut row = self.rows.lock().unwrap().get(group.tag()).cloned().unwrap_or_default();

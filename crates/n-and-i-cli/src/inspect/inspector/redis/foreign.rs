@@ -1,4 +1,5 @@
-//! Finds workers of another implementation that count under the group's name, but outside the group.
+//! Finds workers of another implementation that count under the group's name, but outside the
+//! group.
 //!
 //! They use only the counters of the pairs protocol. So they ignore a lease table, and the counters
 //! of pairs at another interval. Either way, both sides own every task.
@@ -29,7 +30,6 @@ pub(super) async fn find(
     now_millis: u64,
 ) -> RedisResult<Option<Finding>> {
     let own = terms.interval_millis().max(1);
-    scan.update(connection, group, own, now_millis).await?;
     // Counters at the group's own interval need no scan. With pairs, they are the group's own.
     let beside_partitions = terms.partitions().map(|_| own);
     let scanned = scan.found_length().filter(|&length| length != own);
@@ -38,7 +38,11 @@ pub(super) async fn find(
             return Ok(Some(finding(&key, terms)));
         }
     }
-    Ok(None)
+    if !scan.is_due() {
+        return Ok(None);
+    }
+    let key = scan.run(connection, group, own, now_millis).await?;
+    Ok(key.map(|key| finding(&key, terms)))
 }
 
 fn finding(key: &str, terms: Terms) -> Finding {
@@ -129,25 +133,22 @@ impl CounterScan {
         }
     }
 
-    /// Scans if that is due. `own` is the length of the group's interval in milliseconds.
-    async fn update(
+    /// Scans, and returns the key of a recent counter. `own` is the length of the group's interval
+    /// in milliseconds.
+    async fn run(
         &mut self,
         connection: &mut MultiplexedConnection,
         group: &Group,
         own: u64,
         now_millis: u64,
-    ) -> RedisResult<()> {
-        if !self.is_due() {
-            return Ok(());
-        }
+    ) -> RedisResult<Option<String>> {
         let pattern = format!("{}[0-9]*", escape_glob(group.tag()));
         let (keys, limit) = match scan_keys(connection, &pattern, BOUNDED_SCAN).await {
             Ok(ScannedKeys { keys, is_complete: true }) => (keys, None),
             Ok(ScannedKeys { keys, .. }) => {
                 (keys, Some("the search covers only some of the keys".to_owned()))
             }
-            // A denied or slow scan is no fault of the group. If the connection has broken, the next
-            // command shows that.
+            // A denied or slow scan is no fault of the group.
             Err(error) => (Vec::new(), Some(format!("SCAN: {error}"))),
         };
         let intervals =
@@ -156,15 +157,14 @@ impl CounterScan {
             .filter(|interval| interval.abs_diff(now_millis / own) > KEPT_INTERVALS)
             .filter_map(|interval| length_if_recent(interval, now_millis))
             .collect();
-        let mut scanned = Scanned { at: Instant::now(), length: None, limit };
+        let scanned = self.latest.insert(Scanned { at: Instant::now(), length: None, limit });
         for length in lengths {
-            if recent_counter(connection, group, length, now_millis).await?.is_some() {
+            if let Some(key) = recent_counter(connection, group, length, now_millis).await? {
                 scanned.length = Some(length);
-                break;
+                return Ok(Some(key));
             }
         }
-        self.latest = Some(scanned);
-        Ok(())
+        Ok(None)
     }
 }
 
