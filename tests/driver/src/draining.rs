@@ -9,7 +9,7 @@ use n_and_i_tokio::{DrainError, Handle, WorkerState};
 use crate::fleet::{Fleet, read_view};
 
 #[tokio::test(start_paused = true)]
-async fn a_drain_moves_only_that_workers_partitions_until_it_resumes() {
+async fn a_drain_moves_only_the_drained_workers_partitions_and_resume_rebalances() {
     for config in [partitions(12), partitions(12).with_load_balancing()] {
         let fleet = Fleet::of_three(Server::new().link().with_views(), config).await;
         let worker = &fleet.workers[0];
@@ -50,7 +50,7 @@ async fn if_all_workers_drain_at_once_the_last_worker_resumes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn data_loss_neither_cancels_a_drain_nor_lets_all_drain() {
+async fn registry_data_loss_cancels_no_drain_unless_every_worker_is_draining() {
     for (draining, expected) in [(1, [0, 6, 6]), (3, [0, 0, 12])] {
         let server = Server::new();
         let fleet = Fleet::of_three(server.link(), partitions(12)).await;
@@ -73,7 +73,7 @@ async fn the_last_worker_resumes_if_the_others_have_just_stopped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pairs_cannot_drain() {
+async fn draining_is_unsupported_in_a_group_that_shares_by_pairs() {
     let peers = join(Server::new().link(), pairs("feeds"));
     assert_eq!(peers.handle().force_drain(), Err(DrainError::Unsupported));
 }
@@ -97,7 +97,7 @@ async fn command(registry: &Link, worker: WorkerId, order: Order) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_command_from_outside_is_obeyed_once_and_survives_data_loss() {
+async fn an_operators_drain_command_is_applied_once_and_survives_registry_data_loss() {
     let server = Server::new();
     let registry = server.link().with_views();
     let configs =

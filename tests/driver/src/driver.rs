@@ -100,7 +100,7 @@ async fn a_registration_that_hangs_is_dropped_after_an_interval() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn dropping_the_stream_ends_everything_at_once() {
+async fn dropping_the_stream_ends_the_lease_and_cancels_registration_at_once() {
     let (_tokio, registry, mut peers) = start();
     let held = lease(&mut peers).await;
     registry.plan([Fault::Hang]);
@@ -117,7 +117,7 @@ async fn dropping_the_stream_ends_everything_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unread_change_is_replaced_and_never_repeats_what_was_read() {
+async fn a_slow_consumer_gets_only_the_latest_change_and_no_duplicate() {
     let (tokio, registry, mut peers) = start();
     let held = lease(&mut peers).await;
     // Lost and regained between two polls: one change, with a new lease.
@@ -243,7 +243,7 @@ impl Registry for Restored {
 }
 
 #[tokio::test(start_paused = true)]
-async fn copies_of_one_process_get_different_pairs_and_then_keep_their_keys() {
+async fn clones_of_a_process_snapshot_get_different_indexes_and_stable_idempotency_keys() {
     let tokio = Tokio::with_tokio_clock();
     let server = Server::on(tokio.clone());
     let registries =

@@ -214,7 +214,7 @@ async fn a_loader_that_always_fails_gets_two_calls_per_retry() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tasks_start_within_a_timeout_and_a_period_after_the_database_has_hung() {
+async fn tasks_start_within_40_seconds_after_a_hung_database_recovers() {
     for outage in sample((100..170).step_by(7), 4) {
         let (service, worker) = start_alone(&[], "hangs").await;
         pass(outage.into()).await;
@@ -243,7 +243,7 @@ async fn a_bad_row_fails_only_the_reloads_that_cover_it() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "long run in virtual time"]
-async fn a_restart_during_an_outage_of_the_loader_stops_only_one_share() {
+async fn a_worker_restart_during_a_loader_outage_stops_only_that_workers_tasks() {
     for outage in sample(["fails", "hangs"], 2) {
         let mut group = Deployment::balanced(TASKS).await;
         group.service.state().loader = outage;

@@ -13,7 +13,7 @@ fn failing(handle: &Handle) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_is_listed_until_it_recovers_is_removed_or_is_lost() {
+async fn the_status_lists_a_failing_task_until_it_recovers_is_removed_or_loses_its_lease() {
     let (link, rows) = (Server::new().link(), [(0, "fails"), (1, "fails twice"), (6, "panics")]);
     let (service, worker) = Service::start(link.clone(), &rows).await;
     pass(5.0).await;
@@ -31,7 +31,7 @@ async fn a_task_is_listed_until_it_recovers_is_removed_or_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bad_load_is_listed_until_the_next_good_one() {
+async fn the_status_lists_a_loader_error_or_duplicate_key_until_the_next_good_load() {
     let (service, worker) = Service::start(Server::new().link(), &[(5, "a"), (5, "a")]).await;
     let duplicate = "partition 1, failure 1: duplicate task key 5, each key must be loaded once";
     assert_eq!(failing(&worker.handle), [duplicate]);
@@ -48,7 +48,7 @@ async fn a_bad_load_is_listed_until_the_next_good_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partition_is_listed_until_it_recovers_or_is_lost() {
+async fn the_status_lists_a_failing_partition_until_it_recovers_or_the_worker_stops() {
     let (peers, origin) = (join(Server::new().link(), partitions(2)), Instant::now());
     let handle = peers.handle();
     spawn_boxed(peers.run_each(async move |partition| {

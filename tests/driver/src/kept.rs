@@ -51,7 +51,7 @@ async fn a_drained_worker_does_not_block_a_change_of_parameters() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drained_worker_does_not_block_a_move() {
+async fn a_drained_worker_does_not_block_a_registry_migration() {
     async fn moves_within_seconds<S: Send + 'static>(seconds: f64, config: Config<S>) {
         let (old, new, ledger) = (Server::new(), Server::new(), Ledger::default());
         let moved = || join(new.link().moved_from(old.link()), config.clone());
@@ -62,7 +62,7 @@ async fn a_drained_worker_does_not_block_a_move() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drained_worker_does_not_block_the_rollback_of_a_move() {
+async fn a_drained_worker_does_not_block_the_rollback_of_a_registry_migration() {
     let (old, new, ledger) = (Server::new(), Server::new(), Ledger::default());
     let moved = || join(new.link().moved_from(old.link()), partitions(12));
     let (kept, _) =
@@ -144,7 +144,7 @@ async fn a_drained_worker_does_not_block_a_resume_command_to_its_drained_success
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drain_right_after_a_resume_still_spares_the_last_worker() {
+async fn the_last_worker_keeps_serving_if_it_is_drained_right_after_a_resume() {
     let (server, ledger) = (Server::new(), Ledger::default());
     let only = work(join(server.link(), partitions(12)), 1, &ledger);
     pass(20.0).await;

@@ -91,7 +91,7 @@ async fn a_closure_that_fails_or_panics_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cancelled_handler_strands_nobody() {
+async fn cancelling_the_call_that_started_a_load_or_save_does_not_block_later_calls() {
     let (state, database) = alone().await;
     // This call starts the load, and the next one the save.
     assert!(add(&state, 1, 100).now_or_never().is_none());
@@ -168,7 +168,7 @@ async fn an_unloaded_key_shows_what_another_program_has_written() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn updates_from_many_threads_take_turns() {
+async fn concurrent_updates_of_one_key_from_many_threads_are_serialized() {
     let database = Database::default();
     database.lock().is_instant = true;
     let (state, _driver) = database::on_stopped_clock(&database);

@@ -35,7 +35,7 @@ async fn watch_for_seconds(seconds: u32, fleet: &Fleet, limits: &[usize]) -> Vec
 }
 
 #[tokio::test(start_paused = true)]
-async fn partitions_beyond_all_limits_stay_unowned_without_churn_until_workers_return() {
+async fn partitions_that_no_worker_has_room_for_stay_unowned_until_a_worker_resumes() {
     for by_load in [false, true] {
         let server = Server::new();
         let registry = server.link().with_views();
@@ -100,7 +100,7 @@ async fn full_workers_even_out_a_hot_spot_by_exchanging_partitions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failing_work_moves_only_as_far_as_the_others_have_room() {
+async fn partitions_leave_a_failing_worker_only_until_the_others_reach_max_partitions() {
     let fleet = Fleet::of_three(Server::new().link().with_views(), limited_by_load(5)).await;
     fleet.workload.fail_on(&[0]);
     assert_eq!(watch_for_seconds(100, &fleet, &[5; 3]).await, [2, 5, 5]);
@@ -206,7 +206,7 @@ async fn work_lost_by_a_change_of_parameters(by_load: bool, at_once: usize) -> f
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_of_parameters_costs_only_its_pause_if_all_workers_are_replaced_at_once() {
+async fn changing_the_interval_loses_less_work_if_all_workers_are_replaced_at_once() {
     for by_load in [false, true] {
         let one_by_one = work_lost_by_a_change_of_parameters(by_load, 1).await;
         let at_once = work_lost_by_a_change_of_parameters(by_load, 4).await;

@@ -96,7 +96,7 @@ async fn a_load_from_before_the_partition_was_lost_is_discarded() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn duplicate_and_negative_keys_disturb_no_run() {
+async fn duplicate_and_negative_keys_in_a_reload_do_not_restart_a_running_task() {
     let (service, worker) = Service::start(Server::new().link(), &[(0, "a"), (0, "b")]).await;
     service.set(&[(0, "b"), (-1, "a"), (0, "a"), (4, "a")]);
     worker.reloader.reload().await.unwrap();
@@ -112,7 +112,7 @@ fn task_keys_map_to_the_same_partitions_as_in_the_config() {
 }
 
 #[test]
-fn a_zero_period_or_timeout_is_refused() {
+fn a_task_source_rejects_a_zero_reload_period_or_timeout() {
     let source = || TaskSource::new(async |_| std::io::Result::Ok([("key", ())]));
     let errors = [source().with_period(Duration::ZERO), source().with_timeout(Duration::ZERO)];
     assert_eq!(

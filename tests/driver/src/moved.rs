@@ -162,7 +162,7 @@ async fn a_move_to_the_same_registry_and_name_is_a_no_op() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_same_place_is_recognized_despite_a_restart_during_the_comparison() {
+async fn a_migration_to_the_same_registry_does_not_hang_if_the_server_restarts() {
     let (server, ledger) = (Server::new(), Ledger::default());
     let slow = server.link().with_latency(0.1);
     work(join(server.link().moved_from(slow), partitions(12)), 1, &ledger);
@@ -173,7 +173,7 @@ async fn the_same_place_is_recognized_despite_a_restart_during_the_comparison() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiting_group_settles_and_still_takes_over_at_once() {
+async fn new_workers_stop_replanning_while_they_wait_and_take_over_when_the_old_one_stops() {
     for config in [partitions(12).with_load_balancing(), partitions(12)] {
         let (old, server) = (Server::new(), Server::new());
         let before = work(join(old.link(), partitions(12)), 1, &Ledger::default());
@@ -195,7 +195,7 @@ async fn a_waiting_group_settles_and_still_takes_over_at_once() {
 }
 
 #[test]
-fn a_bad_old_name_is_refused() {
+fn with_old_name_and_with_old_prefix_reject_braces() {
     let moved = || MemoryRegistry::new().moved_from(MemoryRegistry::new());
     let error = moved().with_old_name("a{b").unwrap_err().to_string();
     assert!(error.starts_with("name is \"a{b\""), "{error}");

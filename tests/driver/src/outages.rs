@@ -83,7 +83,7 @@ impl Worker {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_cut_off_every_task_is_served_and_none_by_two() {
+async fn after_a_registry_outage_every_task_runs_on_exactly_one_worker() {
     for sharing in SHARINGS {
         for job in [0.7, 5.0, 19.0] {
             for outage in sample((16..26).map(|halves| f64::from(halves) / 2.0).chain([30.0]), 5) {
@@ -107,7 +107,7 @@ async fn after_a_cut_off_every_task_is_served_and_none_by_two() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn work_survives_outages_if_all_its_tasks_wait() {
+async fn work_is_not_restarted_by_an_outage_if_all_its_tasks_wait_for_the_lease() {
     for sharing in SHARINGS {
         let (link, ledger) = (Server::new().link(), Ledger::default());
         let worker = Worker::start(join(link.clone(), partitions(2)), 1, sharing, 0.7, &ledger);
@@ -121,7 +121,7 @@ async fn work_survives_outages_if_all_its_tasks_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_that_ends_with_the_lease_restarts_although_another_waits() {
+async fn a_task_that_exits_on_lease_expiry_restarts_although_its_sibling_awaits_live() {
     let (link, ledger) = (Server::new().link(), Ledger::default());
     let jobs = ledger.clone();
     spawn_boxed(join(link.clone(), partitions(1)).run_each(async move |partition| {
@@ -146,7 +146,7 @@ async fn a_task_that_ends_with_the_lease_restarts_although_another_waits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_sees_a_drain_window_close_early() {
+async fn calling_finished_wakes_a_task_that_waits_for_the_drain_window_to_close() {
     let server = Server::new();
     let mut peers = join(server.link(), partitions(2));
     pass(20.0).await;

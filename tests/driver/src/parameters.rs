@@ -52,14 +52,14 @@ async fn check_pause<S: Clone + 'static>(old: Config<S>, seconds: RangeInclusive
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_pause_from_partitions_to_pairs_is_as_the_guide_says() {
+async fn switching_from_partitions_to_pairs_pauses_work_for_the_documented_time() {
     // Redis keeps an empty lease table for one interval longer than the store in memory does.
     const REDIS_ADDS: f64 = 5.0;
     check_pause(partitions(4), 35.0 - REDIS_ADDS..=45.0 - REDIS_ADDS).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_pause_from_another_interval_is_as_the_guide_says() {
+async fn changing_the_interval_of_a_pairs_group_pauses_work_for_the_documented_time() {
     let old = Config::new("feeds", Duration::from_millis(5_001)).unwrap();
     check_pause(old, 25.0..=40.0).await;
 }

@@ -107,7 +107,7 @@ async fn a_removed_task_is_cancelled_at_its_drain_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pause_of_zero_lets_the_worker_renew() {
+async fn a_loop_that_awaits_only_a_zero_pause_does_not_starve_lease_renewal() {
     for main_loop in LOOPS {
         let peers = join(Server::new().link(), partitions(1));
         let counts = only_pause(main_loop, peers, Duration::ZERO, pass(25.0)).await;

@@ -24,7 +24,7 @@ fn registry() -> Link {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hot_spot_is_evened_out_within_five_minutes_in_any_unit() {
+async fn a_hot_spot_is_evened_out_within_five_minutes_at_any_scale_of_load_values() {
     for unit in [1e-12, 1.0, 1e18] {
         let fleet = Fleet::start_with_load_unit(registry(), vec![balanced(); 3], unit).await;
         fleet.workload.heat(&fleet.workers[0].status().partitions[..3]);
@@ -36,7 +36,7 @@ async fn a_hot_spot_is_evened_out_within_five_minutes_in_any_unit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn weights_hold_and_nothing_moves_under_constant_load_or_after_data_loss() {
+async fn weighted_workers_keep_their_partitions_under_constant_load_and_after_data_loss() {
     let server = Server::new();
     let configs = [2, 1, 1].map(|weight| partitions(12).with_weight(weight).unwrap());
     let fleet = Fleet::start(server.link().with_views(), configs.into()).await;
@@ -47,7 +47,7 @@ async fn weights_hold_and_nothing_moves_under_constant_load_or_after_data_loss()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partition_that_is_too_hot_is_named() {
+async fn the_log_names_a_partition_that_is_too_hot() {
     let fleet = Fleet::of_three(registry(), balanced()).await;
     fleet.workload.heat(&[7]);
     pass(400.0).await;
@@ -55,7 +55,7 @@ async fn a_partition_that_is_too_hot_is_named() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bad_loads_are_ignored_with_one_warning() {
+async fn invalid_record_load_arguments_are_ignored_with_one_warning() {
     let fleet = Fleet::of_three(registry(), balanced()).await;
     let own = fleet.workers[0].status().partitions[0];
     for (partition, load) in
@@ -99,7 +99,7 @@ async fn a_failing_singleton_moves_unless_it_opts_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_group_that_shares_by_count_publishes_nothing_but_failures() {
+async fn without_load_balancing_workers_publish_only_their_failures() {
     let registry = registry();
     let fleet = Fleet::of_three(registry.clone(), partitions(12)).await;
     assert_eq!(registry.take_views(), []);
@@ -116,7 +116,7 @@ async fn a_group_that_shares_by_count_publishes_nothing_but_failures() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_view_a_group_shares_by_count_and_says_so() {
+async fn load_balancing_warns_and_falls_back_to_equal_counts_if_the_registry_has_no_views() {
     let fleet = Fleet::of_three(Server::new().link(), balanced()).await;
     assert_eq!(partition_counts(&fleet.workers), [4, 4, 4]);
     assert_ne!(fleet.log.count("shares by count"), 0);
@@ -124,7 +124,7 @@ async fn without_a_view_a_group_shares_by_count_and_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_view_a_singleton_runs_quietly() {
+async fn a_singleton_runs_without_warnings_if_the_registry_has_no_views() {
     let fleet = Fleet::of_three(Server::new().link(), singleton()).await;
     assert_eq!(
         (partition_counts(&fleet.workers).iter().sum(), fleet.warnings()),
@@ -193,7 +193,7 @@ async fn tasks_are_the_default_load_and_one_bad_task_moves_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_published_error_is_that_of_the_longest_streak() {
+async fn a_partition_publishes_the_error_of_the_task_with_the_most_consecutive_failures() {
     let registry = registry();
     let source = TaskSource::new(async |_| Ok::<_, Infallible>([(0, 30.0), (1, 0.0), (2, 30.0)]));
     spawn_boxed(join(registry.clone(), partitions(1)).run_tasks(source, async |task| {

@@ -54,7 +54,7 @@ impl LeaseStore for Store {
 }
 
 #[tokio::test(start_paused = true)]
-async fn workers_do_not_fight_a_schema_that_ignores_their_plan() {
+async fn a_rolled_back_schema_that_ignores_the_placement_plan_causes_no_request_storm() {
     let inner = Server::new().link().with_views();
     let store = Arc::new(Store { inner, is_outdated: false.into(), requests: 0.into() });
     let fleet = Fleet::of_three(Arc::clone(&store), partitions(12).with_load_balancing()).await;
@@ -65,7 +65,7 @@ async fn workers_do_not_fight_a_schema_that_ignores_their_plan() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn full_workers_do_not_fight_a_schema_that_keeps_granting() {
+async fn a_rolled_back_schema_that_grants_beyond_max_partitions_causes_no_request_storm() {
     let inner = Server::new().link().with_views();
     let store = Arc::new(Store { inner, is_outdated: true.into(), requests: 0.into() });
     let config = partitions(12).with_max_partitions(3).unwrap();

@@ -51,7 +51,7 @@ async fn percent_served(config: Config, round_trip: f64) -> u32 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pairs_tolerate_a_round_trip_of_half_the_gap() {
+async fn pairs_work_only_while_a_round_trip_takes_under_half_the_renewal_gap() {
     // The default gap is 750 ms.
     assert_eq!(percent_served(pairs("distant"), 0.370).await, 100);
     assert_eq!(percent_served(pairs("distant"), 0.380).await, 0);

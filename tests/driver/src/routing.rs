@@ -133,7 +133,7 @@ async fn only_lookups_read_the_view_and_a_settled_group_sends_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_map_as_in_the_group_even_if_a_gateway_has_another_count() {
+async fn a_gateway_with_the_wrong_partition_count_still_finds_the_owner_of_each_key() {
     let registry = Server::new().link().with_views();
     let gateway = registry.gateway(251);
     assert_eq!(gateway.owner_of("key").await.unwrap(), None);
@@ -150,7 +150,7 @@ async fn keys_map_as_in_the_group_even_if_a_gateway_has_another_count() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn concurrent_misses_share_rate_limited_requests() {
+async fn concurrent_owner_refreshes_share_rate_limited_requests() {
     let registry = Server::new().link().with_views();
     let (a, _) = registry.two_workers().await;
     a.refresh_owners().await.unwrap();
@@ -206,7 +206,7 @@ async fn an_expired_lease_is_neither_local_nor_remote() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hanging_view_delays_no_renewal_and_no_caller_for_long() {
+async fn a_hung_owner_refresh_fails_within_a_second_and_delays_no_renewal() {
     let registry = Server::new().link().with_view_latency(1e6);
     let (a, _) = registry.two_workers().await;
     for _ in 0..30 {
@@ -314,7 +314,7 @@ async fn drivers_end_with_their_last_handle() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_driver_without_address_or_lookups_ends_with_its_worker() {
+async fn the_driver_exits_on_stop_despite_a_live_handle_if_routing_is_unused() {
     let (registry, config) =
         (Server::new().link().with_views(), partitions(4).with_load_balancing());
     let (peers, driver) = n_and_i::discover(registry, Tokio::with_tokio_clock(), config);

@@ -95,7 +95,7 @@ async fn joined_loops_in_a_spawned_task_do_not_overlap_the_next_owner() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_that_first_calls_live_on_a_shared_handle_in_a_lapse_causes_no_overlap() {
+async fn a_task_that_first_calls_live_after_lease_expiry_does_not_overlap_the_next_owner() {
     cut_off(Rival::StandsBy, |p, ledger| async move {
         let (mut tasks, p) = (JoinSet::new(), Arc::new(p));
         let other = Arc::clone(&p);
@@ -136,7 +136,7 @@ async fn a_pending_read_does_not_spin_during_a_lapse() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_observer_does_not_stall_the_tasks_after_a_short_lapse() {
+async fn an_idle_partition_clone_does_not_stall_the_work_after_a_brief_lease_expiry() {
     let (link, ledger) = (Server::new().link(), Ledger::default());
     let (own, (send, clones)) = (ledger.clone(), std::sync::mpsc::channel());
     spawn_boxed(join(link.clone(), partitions(1)).run_each(async move |p| {
@@ -157,7 +157,7 @@ async fn an_observer_does_not_stall_the_tasks_after_a_short_lapse() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_nested_move_waits_for_the_old_group_even_if_its_outer_step_is_a_no_op() {
+async fn nested_moved_from_waits_for_the_old_group_even_if_the_outer_one_is_a_no_op() {
     let (old, new, ledger) = (Server::new(), Server::new(), Ledger::default());
     plain(join(old.link(), partitions(1)), 1, &ledger);
     pass(20.0).await;
@@ -170,7 +170,7 @@ async fn a_nested_move_waits_for_the_old_group_even_if_its_outer_step_is_a_no_op
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_move_completes_although_the_waiting_workers_have_different_intervals() {
+async fn a_registry_migration_completes_although_the_new_workers_have_different_intervals() {
     let (old, new, ledger) = (Server::new(), Server::new(), Ledger::default());
     let mut stuck = vec![];
     for tenths in 0..10 {

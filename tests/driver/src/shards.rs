@@ -219,7 +219,7 @@ async fn a_request_waits_for_the_load_but_not_for_ever() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_final_save_follows_the_last_guard() {
+async fn the_final_save_waits_until_the_last_shard_guard_is_dropped() {
     let (registry, storage) = (Server::new().link().with_views(), Storage::default());
     let replica = Replica::alone(&registry, &storage).await;
     let shard = replica.shard().await;
@@ -237,7 +237,7 @@ async fn the_final_save_follows_the_last_guard() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hung_handler_leaves_time_for_the_save_and_cannot_write_behind_it() {
+async fn a_hung_handler_loses_write_access_in_time_for_the_final_save() {
     let (registry, storage) = (Server::new().link().with_views(), Storage::default());
     let replica = Replica::alone(&registry, &storage).await;
     let hung = replica.shard().await;
@@ -324,7 +324,7 @@ async fn a_save_that_hangs_or_panics_for_a_while_is_retried() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn guards_and_saves_get_the_drain_timeout_although_the_lease_is_shorter() {
+async fn handlers_and_the_final_save_get_time_to_finish_even_if_the_lease_is_shorter() {
     let config = Config::new("feeds", Duration::from_secs(1)).unwrap().with_partitions(1).unwrap();
     let peers = join(Server::new().link(), config.with_time_to_finish(Duration::from_secs(120)));
     let shards = Shards::new(peers.handle());

@@ -122,7 +122,7 @@ async fn tasks_start_although_every_timer_is_late() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_whose_value_keeps_changing_gets_its_turn() {
+async fn the_start_rate_does_not_starve_a_task_whose_value_keeps_changing() {
     let began = Instant::now();
     let source = TaskSource::new(async move |_| {
         let value = |key| if key == 50 { began.elapsed().as_secs() } else { 0 };

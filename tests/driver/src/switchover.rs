@@ -4,7 +4,7 @@ use n_and_i_test_support::Server;
 use n_and_i_test_support::paused::{join, partitions, pass};
 
 #[tokio::test(start_paused = true)]
-async fn a_lone_worker_resumes_within_three_intervals() {
+async fn a_lone_worker_resumes_within_three_intervals_after_failover_to_an_empty_server() {
     for phase in 0..20 {
         let link = Server::new().link();
         let mut peers = join(link.clone(), partitions(12));

@@ -30,7 +30,7 @@ async fn every_task_failure_is_logged_in_a_small_service() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_flood_of_failures_is_cut_short_and_counted_after_its_end() {
+async fn task_failure_warnings_stop_at_a_thousand_and_a_summary_counts_the_suppressed_ones() {
     for tasks in [300, 1_200] {
         let log = Log::default();
         let _logging = tracing::subscriber::set_default(log.clone());
@@ -54,7 +54,7 @@ async fn a_flood_of_failures_is_cut_short_and_counted_after_its_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cancelled_loop_says_how_many_warnings_it_has_left_out() {
+async fn cancelling_run_tasks_logs_how_many_warnings_were_suppressed() {
     let log = Log::default();
     let _logging = tracing::subscriber::set_default(log.clone());
     let (service, worker) = Service::start(Server::new().link(), &[(9_999, "a")]).await;
@@ -66,7 +66,7 @@ async fn a_cancelled_loop_says_how_many_warnings_it_has_left_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failures_do_not_hide_the_tasks_that_a_shutdown_drops() {
+async fn a_flood_of_failure_warnings_does_not_suppress_warnings_about_dropped_tasks() {
     let log = Log::default();
     let _logging = tracing::subscriber::set_default(log.clone());
     let (service, worker) = Service::start(Server::new().link(), &rows(1_100, "fails")).await;
@@ -79,7 +79,7 @@ async fn failures_do_not_hide_the_tasks_that_a_shutdown_drops() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_load_warns_once_of_all_its_duplicates() {
+async fn a_load_with_many_duplicate_keys_logs_one_warning() {
     for (keys, partitions) in [(1, "1"), (40, "4")] {
         let log = Log::default();
         let _logging = tracing::subscriber::set_default(log.clone());

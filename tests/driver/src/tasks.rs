@@ -25,7 +25,7 @@ async fn a_periodic_load_adds_changes_and_removes_tasks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_next_run_waits_until_the_old_one_returns_or_is_cancelled() {
+async fn a_changed_task_restarts_only_after_its_old_run_returns_or_is_cancelled() {
     for (behaviour, seconds) in [("takes 3 s at the end", 3.0), ("hangs", 20.0)] {
         let (service, worker) = Service::start(Server::new().link(), &[(0, behaviour)]).await;
         let old = service.state().runs[0].clone();
@@ -92,7 +92,7 @@ async fn tasks_outlast_a_short_outage_and_need_a_new_load_after_a_long_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_tasks_that_wake_together_leave_turns_for_the_driver() {
+async fn run_tasks_yields_to_the_executor_when_many_tasks_wake_together() {
     const TASKS: u32 = 4_000;
     for count in [1, 251] {
         let jobs = Arc::new(AtomicU32::new(0));
@@ -141,7 +141,7 @@ fn warnings(log: &Log) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn early_returns_are_logged_and_only_the_workers_first_at_info() {
+async fn the_first_task_to_return_early_is_logged_at_info_and_later_returns_at_debug() {
     let log = Log::default();
     let _logging = tracing::subscriber::set_default(log.clone());
     let (service, worker) = Service::start(Server::new().link(), &[(5, "returns")]).await;
@@ -221,7 +221,7 @@ async fn each_task_that_misses_its_drain_deadline_is_named_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn cancelling_the_loop_blames_no_task() {
+async fn cancelling_run_tasks_logs_no_warning() {
     let log = Log::default();
     let _logging = tracing::subscriber::set_default(log.clone());
     let (_, worker) = Service::start(Server::new().link(), &[(0, "a"), (1, "hangs")]).await;

@@ -30,7 +30,7 @@ impl LeaseStore for Unreachable {
 }
 
 #[tokio::test]
-async fn a_request_with_other_terms_gets_an_error_that_names_both_terms() {
+async fn a_lease_request_with_another_interval_gets_an_error_that_names_both_intervals() {
     let (config, request) = (partitions(4), request_on_longer_terms);
     let moved = Server::new().link().moved_from(Unreachable);
     for result in [
@@ -45,7 +45,7 @@ async fn a_request_with_other_terms_gets_an_error_that_names_both_terms() {
 }
 
 #[test]
-fn a_script_call_uses_the_terms_of_the_machine_not_of_the_group() {
+fn a_lease_script_call_takes_its_interval_from_the_request_not_from_the_group() {
     let longer = Config::new("feeds", LONGER).unwrap().with_partitions(4).unwrap();
     let request = request_on_longer_terms();
     assert_eq!(Call::lease(partitions(4).group(), &request), Call::lease(longer.group(), &request));

@@ -36,7 +36,7 @@ async fn a_healthy_group_says_nothing_above_info() {
 /// After the server has lost its data, the first worker to register sets the group's terms. A
 /// worker that was refused before must not win that race.
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_was_refused_does_not_take_over_an_emptied_server() {
+async fn a_worker_with_a_mismatched_interval_does_not_take_over_the_group_after_data_loss() {
     let server = Server::new();
     let member = start(&server, pairs("terms"));
     pass(30.0).await;

@@ -176,7 +176,7 @@ async fn a_replica_that_joins_while_the_database_is_away_costs_no_write() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_status_and_the_log_say_that_moves_wait() {
+async fn the_status_and_the_log_show_that_a_rebalance_waits_for_saves() {
     let mut service = Service::start(partitions(PARTITIONS)).await;
     service.database.lock().broken = (0..PARTITIONS).collect();
     service.add_replica();
@@ -206,7 +206,7 @@ async fn a_rebalance_moves_only_the_partitions_whose_saves_succeed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drain_and_a_stop_move_everything() {
+async fn a_drain_or_a_stop_moves_all_partitions_even_if_their_saves_fail() {
     for config in by_count_and_by_load() {
         for stops in [false, true] {
             let mut service = Service::start(config.clone()).await;
@@ -235,7 +235,7 @@ async fn saves_that_are_slow_but_succeed_do_not_stop_a_rebalance() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tasks_that_fail_without_state_pin_nothing() {
+async fn failing_partitions_without_unsaved_state_do_not_block_a_rebalance() {
     let mut service = Service::start(partitions(PARTITIONS)).await;
     service.database.lock().broken = (0..PARTITIONS).collect();
     service.handle(0).stop();

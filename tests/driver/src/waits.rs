@@ -185,7 +185,7 @@ async fn a_crash_does_not_trigger_eager_polling() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn polls_back_off_for_partitions_without_room() {
+async fn polls_back_off_when_no_worker_has_room_for_the_unowned_partitions() {
     for config in [by_count(), by_count().with_load_balancing()] {
         let store = Store::new();
         let workers = start_many(&store, &config.with_max_partitions(10).unwrap(), 5);
@@ -272,7 +272,7 @@ async fn a_group_polls_at_most_a_thousand_times_a_second() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_answers_slow_the_polls() {
+async fn workers_poll_less_often_when_the_registry_answers_slowly() {
     let service_time = Duration::from_millis(5);
     let workers = 20;
     let phase = 1;

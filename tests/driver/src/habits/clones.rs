@@ -149,7 +149,7 @@ async fn finished_does_not_cover_a_change_that_was_not_read_yet() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_drain_timeout_replaces_the_limit() {
+async fn time_to_finish_sets_how_long_a_kept_lease_clone_delays_the_successor() {
     let with_timeout = |seconds| partitions(4).with_time_to_finish(Duration::from_secs(seconds));
     check(with_timeout(1), KEEPS_CLONE, 1.0..1.5, 1).await;
     check(with_timeout(4), KEEPS_CLONE, 4.0..4.5, 1).await;
@@ -244,7 +244,7 @@ async fn each_revocation_has_its_own_drain_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_gain_does_not_cancel_the_limit_of_an_earlier_revocation() {
+async fn gaining_partitions_keeps_the_drain_deadline_of_an_earlier_revocation() {
     let mut owner = Owner::start();
     drop(owner.next_lease().await);
     pass(100.0).await;
@@ -267,7 +267,7 @@ async fn a_gain_does_not_cancel_the_limit_of_an_earlier_revocation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_that_a_gain_has_ended_causes_no_warning_until_tasks_are_revoked() {
+async fn keeping_a_lease_replaced_by_a_larger_one_warns_only_after_a_revocation() {
     for stops in [false, true] {
         let log = Log::default();
         let _logging = set_default(log.clone());

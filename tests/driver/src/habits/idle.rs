@@ -58,7 +58,7 @@ async fn an_unread_lease_does_not_warn_while_a_job_may_finish() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_routes_requests_need_not_read() {
+async fn a_worker_that_routes_requests_gets_no_warning_about_an_unread_lease() {
     let log = Log::default();
     let _logging = set_default(log.clone());
     let server = Server::new();
@@ -87,7 +87,7 @@ async fn work_that_spawns_and_returns_warns_once_for_the_worker() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn work_that_has_nothing_to_do_may_return() {
+async fn work_that_returns_without_spawning_a_task_causes_no_warning() {
     let log = Log::default();
     let _logging = set_default(log.clone());
     let work = async |_| Ok::<_, Infallible>(());

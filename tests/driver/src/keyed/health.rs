@@ -89,7 +89,7 @@ async fn load_balancing_moves_the_keys_of_a_worker_that_has_lost_its_database() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn failures_that_are_far_apart_do_not_add_up() {
+async fn save_failures_minutes_apart_are_not_reported_as_failing_work() {
     let (state, database) = alone().await;
     database.lock().save_faults.extend(KEYS.map(|key| (key, Fault::Reject)));
     join_all(KEYS.map(|key| add(&state, key, 1))).await;

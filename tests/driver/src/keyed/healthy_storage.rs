@@ -94,7 +94,7 @@ async fn call_each(state: &KeyedState<Healthy>, call: Call, keys: Range<i32>, pa
 }
 
 #[tokio::test(start_paused = true)]
-async fn busy_keys_leave_room_for_cold_reads() {
+async fn constant_saves_of_busy_keys_do_not_starve_reads_of_uncached_keys() {
     let state = &Healthy::serve(10, 0.05).await;
     // Each of 150 keys always has a save pending.
     let updates = join_all((0..150).map(|key| async move {

@@ -43,7 +43,7 @@ async fn the_least_recently_used_keys_of_any_partition_make_room() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_call_reorders_only_some_of_the_keys_that_were_read() {
+async fn one_call_does_bounded_lru_work_and_the_periodic_sweep_finishes_the_eviction() {
     const KEYS: i32 = 4_000;
     let capacity = KEYS as usize;
     let (state, database) = alone().await;
@@ -65,7 +65,7 @@ async fn one_call_reorders_only_some_of_the_keys_that_were_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_heavy_value_gets_its_room_at_once_even_if_all_keys_must_be_reordered() {
+async fn a_heavy_value_evicts_enough_keys_at_once_even_if_all_were_just_read() {
     const KEYS: i32 = 4_000;
     let capacity = KEYS as usize;
     let (state, _database) = alone().await;

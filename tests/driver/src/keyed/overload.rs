@@ -90,7 +90,7 @@ async fn successes_after_a_cold_start(loads_many: bool, is_limited: bool) -> [us
 
 #[tokio::test(start_paused = true)]
 #[ignore = "long run in virtual time"]
-async fn a_cold_start_under_load_ends_by_itself() {
+async fn the_call_limit_lets_an_overloaded_storage_recover_from_a_cold_start() {
     let successes = successes_after_a_cold_start(false, true).await;
     assert!(successes[0] < 900 && successes[9] >= 990, "{successes:?}");
     let unlimited = successes_after_a_cold_start(false, false).await;
@@ -144,7 +144,7 @@ async fn percent_served(kind: Calls, deadline: u64, storage_timeout: u64) -> usi
 }
 
 #[tokio::test(start_paused = true)]
-async fn overload_serves_most_callers_that_give_up_before_the_storage_timeout() {
+async fn most_calls_succeed_under_overload_with_a_deadline_below_the_storage_timeout() {
     for kind in [Calls::ColdReads, Calls::WarmUpdates] {
         let percent = percent_served(kind, 8, 10).await;
         assert!(percent >= 65, "{kind:?}: {percent} %");
@@ -153,7 +153,7 @@ async fn overload_serves_most_callers_that_give_up_before_the_storage_timeout() 
 
 #[tokio::test(start_paused = true)]
 #[ignore = "long run in virtual time"]
-async fn a_storage_timeout_below_a_short_deadline_serves_most_callers() {
+async fn most_calls_succeed_under_overload_with_a_storage_timeout_below_a_short_deadline() {
     for kind in [Calls::ColdReads, Calls::WarmUpdates] {
         let percent = percent_served(kind, 3, 2).await;
         assert!(percent > 50, "{kind:?}: {percent} %");
@@ -176,7 +176,7 @@ async fn occupy(state: &State, seconds: f64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_that_cannot_start_fails_and_keeps_the_stored_value() {
+async fn a_call_queued_for_too_long_fails_as_overloaded_without_reaching_the_storage() {
     let (state, database) = alone().await;
     add(&state, 1, 1).await.unwrap();
     occupy(&state, 18.0).await;
@@ -260,7 +260,7 @@ async fn a_key_recovers_as_soon_as_its_hung_save_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_finished_update_wakes_few_of_those_that_wait_for_its_key() {
+async fn updates_that_wait_for_the_same_key_cause_no_thundering_herd() {
     const CALLERS: usize = 400;
     let (state, _driver) = super::database::on_stopped_clock(&super::Database::default());
     while get(&state, 1).await.is_err() {
@@ -299,7 +299,7 @@ async fn a_save_does_not_wait_behind_loads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_storage_with_room_gets_as_many_calls_as_it_needs() {
+async fn the_default_call_limit_fails_no_read_on_a_slow_storage_with_spare_capacity() {
     let (state, database) = alone().await;
     let mut calls = Vec::new();
     for key in 0..2_000 {

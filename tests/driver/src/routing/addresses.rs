@@ -18,7 +18,7 @@ async fn member(registry: &Link, address: &str) -> Handle {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wildcard_is_logged_once() {
+async fn a_wildcard_address_is_logged_once() {
     let log = Log::default();
     let _logging = set_default(log.clone());
     let registry = Server::new().link().with_views();

@@ -109,7 +109,7 @@ async fn a_waiting_worker_names_nobody_if_the_old_group_shares_by_pairs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_gateway_outlives_the_old_server() {
+async fn a_gateway_finds_owners_in_the_new_registry_while_the_old_one_is_down() {
     let [old, new] = [(); 2].map(|()| Server::new().link().with_views());
     new.two_workers().await;
     let silent = old.clone().with_view_latency(1e6);

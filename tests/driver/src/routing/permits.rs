@@ -66,7 +66,7 @@ async fn a_partition_moves_only_after_its_permit_has_expired() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_time_to_finish_a_permit_learns_of_its_expiry_at_once() {
+async fn a_drain_expires_a_permit_at_once_if_time_to_finish_is_zero() {
     let config = partitions(4).with_time_to_finish(std::time::Duration::ZERO);
     let a = run_each(join(Server::new().link().with_views(), config));
     pass(15.0).await;
@@ -80,7 +80,7 @@ async fn without_time_to_finish_a_permit_learns_of_its_expiry_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_does_not_fence_off_the_draining_work_of_run() {
+async fn a_permit_carries_the_same_fencing_token_as_the_work_that_is_still_draining() {
     let registry = Server::new().link().with_views();
     let b = run_each(registry.join("b"));
     let (peers, (tokens, latest)) = (registry.join("a"), tokio::sync::watch::channel(0));

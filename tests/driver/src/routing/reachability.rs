@@ -58,7 +58,7 @@ async fn a_worker_knows_its_id_from_its_start_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_renews_is_logged_and_published_until_it_answers() {
+async fn a_live_but_unreachable_peer_is_logged_and_published_until_it_answers() {
     let log = Log::default();
     let _logging = set_default(log.clone());
     let registry = Server::new().link().with_views();
@@ -80,7 +80,7 @@ async fn a_peer_that_renews_is_logged_and_published_until_it_answers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_gateway_warns_too_and_forgets_a_peer_that_it_no_longer_tries() {
+async fn a_gateway_warns_of_an_unreachable_peer_and_clears_it_after_an_idle_minute() {
     let log = Log::default();
     let _logging = set_default(log.clone());
     let registry = Server::new().link().with_views();

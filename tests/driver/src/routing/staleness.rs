@@ -40,7 +40,7 @@ async fn an_old_refresh_failure_does_not_keep_stale_owners_cached() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn old_owners_do_not_stand_in_for_a_missing_group() {
+async fn a_gateway_does_not_return_stale_owners_when_the_group_is_gone() {
     let server = Server::new();
     let (a, _, gateway) = start(&server).await;
     a.stop();
@@ -50,7 +50,7 @@ async fn old_owners_do_not_stand_in_for_a_missing_group() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn old_owners_do_not_stand_in_for_a_starting_group() {
+async fn a_gateway_does_not_return_stale_owners_while_the_group_starts_again() {
     let (a, registry, gateway) = start(&Server::new()).await;
     a.stop();
     pass(60.0).await;
@@ -60,7 +60,7 @@ async fn old_owners_do_not_stand_in_for_a_starting_group() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn owners_are_forgotten_if_nobody_is_left_to_evict_them() {
+async fn a_gateway_forgets_a_crashed_owner_even_if_no_worker_is_left_to_evict_it() {
     let (a, registry, gateway) = start(&Server::new()).await;
     // A forced stop tells the registry nothing, like a crash.
     a.stop();
@@ -85,7 +85,7 @@ async fn an_expired_group_is_not_read_over_and_over() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_view_loads_in_the_end() {
+async fn a_gateway_eventually_finds_the_owner_although_registry_reads_are_slow() {
     let (_, registry, _) = start(&Server::new()).await;
     let gateway = registry.with_view_latency(6.0).gateway(4);
     keep_busy_seconds(&gateway, 20).await;
@@ -93,7 +93,7 @@ async fn a_slow_view_loads_in_the_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn misses_read_an_unchanged_group_once_per_interval() {
+async fn repeated_refreshes_read_an_unchanged_group_only_once_per_interval() {
     let (_a, registry, gateway) = start(&Server::new()).await;
     registry.take_views();
     for _ in 0..22 {

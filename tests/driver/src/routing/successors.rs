@@ -17,7 +17,7 @@ async fn lone_worker() -> (Link, Handle) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refresh_shows_a_successor_that_has_not_changed_the_version() {
+async fn a_stopping_worker_detects_a_successor_that_left_the_group_version_unchanged() {
     let successors: [fn(Link) -> Handle; 3] = [
         // A standby without a note, a worker with other parameters, and a worker that moves.
         |registry| run_each(join(registry, partitions(4))),
@@ -35,7 +35,7 @@ async fn a_refresh_shows_a_successor_that_has_not_changed_the_version() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refresh_shows_a_successor_that_comes_after_the_stop() {
+async fn a_stopping_worker_detects_a_successor_that_starts_after_the_stop() {
     let (registry, worker) = lone_worker().await;
     // The permit keeps the group alive, so the successor is refused.
     let _permit = super::permit(&worker, 0).await;

@@ -73,7 +73,7 @@ async fn a_job_without_lease_checks_beside_loops_that_share_a_clone_causes_no_ov
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_loop_that_quits_in_a_short_lapse_restarts_although_another_waits() {
+async fn a_loop_that_exits_on_a_brief_lease_expiry_restarts_although_its_sibling_waits() {
     let (link, ledger) = (Server::new().link(), Ledger::default());
     let (own, (send, remaining)) = (ledger.clone(), std::sync::mpsc::channel());
     spawn_boxed(join(link.clone(), partitions(1)).run_each(async move |p| {

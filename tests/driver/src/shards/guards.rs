@@ -41,7 +41,7 @@ async fn a_nested_call_fails_only_on_the_same_partition() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_threads_that_nest_in_a_cycle_exactly_one_fails() {
+async fn a_cycle_of_nested_shard_locks_fails_exactly_one_thread_instead_of_deadlocking() {
     let replica = replica_of_three(&Storage::default()).await;
     let mut guards = Vec::new();
     for partition in 0..3 {
@@ -69,7 +69,7 @@ async fn of_threads_that_nest_in_a_cycle_exactly_one_fails() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_guard_owns_exactly_the_keys_that_select_it() {
+async fn shard_owns_is_true_exactly_for_the_keys_of_its_partition() {
     let replica = replica_of_three(&Storage::default()).await;
     let shard = replica.shards.local("alice").await.unwrap();
     let mut owned = 0;
@@ -99,7 +99,7 @@ async fn call(replicas: &[&Replica], key: i32) -> Result<u64, ShardError> {
 
 /// The guide warns of the first way, and shows the other two.
 #[tokio::test(start_paused = true)]
-async fn a_call_to_the_own_partition_waits_during_a_hand_off_only_if_the_guard_is_held() {
+async fn calling_its_own_partition_in_a_hand_off_stalls_a_handler_that_holds_the_shard() {
     for (way, seconds) in [("hold the guard", 10), ("use the guard", 0), ("drop the guard", 0)] {
         let (link, storage) = (Server::new().link().with_views(), Storage::default());
         let old = Replica::alone(&link, &storage).await;
@@ -122,7 +122,7 @@ async fn a_call_to_the_own_partition_waits_during_a_hand_off_only_if_the_guard_i
 }
 
 #[tokio::test(start_paused = true)]
-async fn serving_without_a_save_still_waits_for_the_guards() {
+async fn serve_without_save_returns_only_after_the_last_shard_guard_is_dropped() {
     let peers = join(Server::new().link(), partitions(1));
     let shards = Shards::new(peers.handle());
     let own = shards.clone();

@@ -102,7 +102,7 @@ async fn a_healthy_registry_triggers_no_save_even_if_slow_legacy_or_moving() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_workers_save_their_kept_state_after_outages_of_various_lengths() {
+async fn all_workers_save_their_unsaved_state_after_outages_of_various_lengths() {
     for seconds in sample([11.0, 13.3, 15.0, 18.7, 22.1, 26.0], 5) {
         let (link, storage) = (Server::new().link(), Storage::default());
         let replicas = [(); 5].map(|()| Replica::start(&link, &storage, 31));
@@ -157,7 +157,7 @@ impl Lapsed {
 }
 
 #[tokio::test(start_paused = true)]
-async fn kept_state_is_saved_after_ownership_is_proven_and_before_any_request() {
+async fn after_an_outage_the_confirmed_owner_saves_its_state_before_serving_requests() {
     let link = Server::new().link();
     let lapsed = Lapsed::behind(&link).await;
     pass(10.0).await;
@@ -198,7 +198,7 @@ async fn a_rebalance_right_after_the_outage_waits_for_the_late_saves() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn kept_state_whose_partition_never_loads_does_not_hold_a_rebalance_back_for_ever() {
+async fn unsaved_state_whose_partition_never_loads_does_not_block_a_rebalance_for_ever() {
     let (newcomer, storage) = newcomer_after_outage().await;
     storage.set(|stored| stored.is_away = true);
     pass(50.0).await;
@@ -250,7 +250,7 @@ async fn a_late_save_that_always_fails_does_not_block_its_partition() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn kept_state_is_dropped_if_another_worker_has_owned_the_partition() {
+async fn unsaved_state_is_dropped_if_another_worker_owned_the_partition_meanwhile() {
     let server = Server::new();
     let (link, storage) = (server.link(), Storage::default());
     let replica = Replica::alone(&link, &storage).await;
@@ -268,7 +268,7 @@ async fn kept_state_is_dropped_if_another_worker_has_owned_the_partition() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn kept_state_is_dropped_if_the_registry_has_lost_its_data() {
+async fn unsaved_state_is_dropped_if_the_registry_has_lost_its_data() {
     let link = Server::new().link();
     let lapsed = Lapsed::behind(&link).await;
     link.server().restart();
@@ -279,7 +279,7 @@ async fn kept_state_is_dropped_if_the_registry_has_lost_its_data() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn kept_state_is_dropped_if_the_registry_has_no_lease_table() {
+async fn unsaved_state_is_dropped_after_an_outage_if_the_registry_has_no_lease_table() {
     let (link, storage, log) = (Server::new().link().legacy(), Storage::default(), Log::default());
     let _logging = tracing::subscriber::set_default(log.clone());
     let replica = Replica::start(&link, &storage, 1);
@@ -292,7 +292,7 @@ async fn kept_state_is_dropped_if_the_registry_has_no_lease_table() {
 
 /// The new registry cannot tell whether workers in the old one have owned the partition.
 #[tokio::test(start_paused = true)]
-async fn kept_state_is_dropped_while_the_group_moves_between_registries() {
+async fn unsaved_state_is_dropped_after_an_outage_during_a_registry_migration() {
     let (link, storage) = (Server::new().link(), Storage::default());
     let peers = join(link.clone().moved_from(Server::new().link()), partitions(1));
     let replica = Replica::serve(peers, &storage, |shards| shards);
@@ -305,7 +305,7 @@ async fn kept_state_is_dropped_while_the_group_moves_between_registries() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn kept_state_is_given_up_after_six_intervals() {
+async fn unsaved_state_is_dropped_six_intervals_after_the_lease_expires() {
     let lapsed = Lapsed::behind(&Server::new().link()).await;
     pass(27.0).await;
     assert_eq!(lapsed.log.count("state not saved"), 0);
@@ -314,7 +314,7 @@ async fn kept_state_is_given_up_after_six_intervals() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_during_the_outage_reports_kept_state_and_does_not_wait() {
+async fn a_stop_during_an_outage_logs_the_loss_of_unsaved_state_and_does_not_wait() {
     let lapsed = Lapsed::behind(&Server::new().link()).await;
     lapsed.replica.handle.stop();
     pass(1.0).await;
@@ -324,7 +324,7 @@ async fn a_stop_during_the_outage_reports_kept_state_and_does_not_wait() {
 
 /// The tasks are not polled for longer than the lease lasts, as in a frozen process.
 #[tokio::test(start_paused = true)]
-async fn a_freeze_loses_nothing_and_is_no_error_without_a_save() {
+async fn a_process_freeze_logs_no_failure_and_keeps_the_state_if_it_has_a_save_function() {
     for has_save in [true, false] {
         let (link, storage, log) = (Server::new().link(), Storage::default(), Log::default());
         let _logging = tracing::subscriber::set_default(log.clone());

@@ -96,7 +96,7 @@ fn rule_7_counting_a_repeated_registration_twice_pauses_a_worker() {
 
 #[test]
 #[ignore = "exhaustive model"]
-fn rule_7_reusing_an_index_under_another_stamp_gives_two_owners() {
+fn rule_7_reusing_an_index_after_its_counter_was_replaced_gives_two_owners() {
     let setup = Setup { aftermath: 3, ..one_more() };
     missed(setup, BrokenRule::StaleReceipt, LeaseModel::EXCLUSIVE);
 }
@@ -162,7 +162,7 @@ fn handing_off_before_the_drain_ends_overlaps_the_successor() {
 /// lease.
 #[test]
 #[ignore = "exhaustive model"]
-fn hiding_the_predecessors_stage_from_a_successor_breaks_fencing() {
+fn hiding_the_predecessors_grant_interval_from_a_successor_breaks_fencing() {
     let setup = Setup { running: 1, starts: 2, intervals: 5, starts_every: 500, ..one_hand_off() };
     missed(setup, BrokenRule::UnknownStage, LeaseModel::FENCED);
 }
