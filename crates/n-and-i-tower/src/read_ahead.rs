@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_body_that_exceeds_the_budget_is_streamed_and_loses_nothing() {
+    async fn a_body_over_the_read_ahead_memory_budget_is_streamed_intact() {
         let trailers = HeaderMap::from_iter([(http::header::ETAG, 1.into())]);
         for limit in [0, MAX_TOTAL] {
             let budget = Arc::new(Budget::new(limit));

@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_over_the_limit_cannot_be_replayed() {
+    async fn a_body_larger_than_the_replay_buffer_cannot_be_replayed() {
         let replay = Replay::new(Body::new(Full::from("abcde")), 4);
         drop(replay.rewind().unwrap());
         assert_eq!(replay.rewind().unwrap().collect().await.unwrap().to_bytes(), "abcde");

@@ -56,7 +56,7 @@ fn a_settled_worker_allocates_nothing() {
 }
 
 #[test]
-fn a_worker_takes_no_more_than_its_limit() {
+fn a_worker_stays_within_its_memory_budget() {
     let time = Time::default();
     let (registry, _) = registry(&time);
     // The registry remembers a worker that stands by, which is not to be measured.
@@ -93,7 +93,7 @@ fn a_cached_lookup_makes_no_request_and_no_allocation() {
 /// With a recorder that is there, and takes nothing itself.
 #[cfg(feature = "metrics")]
 #[test]
-fn recording_allocates_nothing() {
+fn recording_metrics_allocates_nothing() {
     use metrics::{
         Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString,
         Unit, with_local_recorder,

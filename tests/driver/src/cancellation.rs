@@ -32,7 +32,7 @@ pub(crate) fn removed_task() -> TaskSource<i32> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_removed_task_ends_with_an_unlimited_time_to_finish() {
+async fn a_removed_task_is_told_to_end_even_if_time_to_finish_is_unlimited() {
     let peers = join(Server::new().link(), partitions(1).with_time_to_finish(Duration::MAX));
     let ends = Counter::default();
     let counter = ends.clone();

@@ -181,7 +181,7 @@ async fn a_worker_stops_sooner_with_a_standby_and_at_once_without_peers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_resume_during_the_notice_period_interrupts_nothing() {
+async fn resuming_a_worker_right_after_a_drain_request_interrupts_no_partition() {
     let phase = 3;
     let group = Group::settled(by_count(), phase).await;
     let owned = group.workers[0].status().partitions;

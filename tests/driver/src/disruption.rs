@@ -71,7 +71,7 @@ async fn a_join_restarts_only_the_work_that_the_newcomer_gets() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rolling_update_restarts_each_partition_once_and_keeps_the_plan() {
+async fn a_rolling_update_restarts_each_partition_once_and_keeps_load_balancing_active() {
     let log = Log::default();
     let _logging = tracing::subscriber::set_default(log.clone());
     for config in [partitions(PARTITIONS), partitions(PARTITIONS).with_load_balancing()] {

@@ -54,7 +54,7 @@ async fn statuses(source: IpAddr, replicas: &[String; 2]) -> Vec<u16> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_check_outside_the_layer_keeps_outsiders_out_on_every_replica() {
+async fn an_access_check_outside_the_forward_layer_rejects_outsiders_on_every_replica() {
     let _clock = PacedClock::start();
     let replicas =
         serve(|routes, forward| routes.layer(forward).layer(from_fn(admit_insiders))).await;
@@ -63,7 +63,7 @@ async fn a_check_outside_the_layer_keeps_outsiders_out_on_every_replica() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_check_inside_the_layer_admits_an_outsider_whose_request_is_forwarded() {
+async fn an_access_check_inside_the_forward_layer_admits_a_forwarded_outsider() {
     let _clock = PacedClock::start();
     let replicas =
         serve(|routes, forward| routes.layer(from_fn(admit_insiders)).layer(forward)).await;

@@ -44,7 +44,7 @@ impl Drop for PacedClock {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_clock_neither_jumps_to_a_timer_nor_counts_a_stall() {
+async fn the_paced_clock_neither_skips_sleeps_nor_counts_time_while_the_thread_is_blocked() {
     let _clock = PacedClock::start();
     let real_start = std::time::Instant::now();
     tokio::time::sleep(5 * TICK).await;

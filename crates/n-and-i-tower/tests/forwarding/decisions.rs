@@ -56,7 +56,7 @@ fn unanswered(layer: ForwardLayer) -> ForwardLayer {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_request_with_a_key_waits_for_the_first_owner() {
+async fn at_startup_only_requests_with_a_key_wait_for_an_owner() {
     let (layer, start) = (layer(&Group::new().join("a:1")), Instant::now());
     assert_eq!(ask(&layer, "/health").await.1, r#"None b"abc""#);
     assert_eq!(start.elapsed(), Duration::ZERO);
@@ -64,7 +64,7 @@ async fn only_a_request_with_a_key_waits_for_the_first_owner() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_receiver_never_forwards_and_the_sender_retries_until_the_deadline() {
+async fn a_misdirected_request_is_not_forwarded_again_but_retried_until_the_deadline() {
     let (_owner, forward) = Group::with_owner("a:1").await;
     let receiver = forward.clone().with_client(service_fn(never_local));
     let start = Instant::now();
@@ -168,7 +168,7 @@ async fn a_hand_off_waits_for_a_handler_that_has_dropped_its_request() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_response_that_starts_long_after_the_stop_is_complete() {
+async fn a_replica_that_stopped_long_ago_still_forwards_a_complete_response() {
     let group = Group::new();
     let (owner, stopped) = (group.owner("a:1").await, group.bystander());
     let forward = delivering(layer(&stopped), &layer(&owner));

@@ -61,7 +61,7 @@ async fn the_owner_of_the_same_key_in_another_group_refuses_the_request() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_program_refuses_the_request_before_it_looks_at_the_key() {
+async fn an_unrelated_service_refuses_a_forwarded_request_without_extracting_its_key() {
     let key_of = |_: &_| -> Option<u64> { panic!("it looked at the key") };
     passes_to_a_stranger(|worker| ForwardLayer::new(worker.clone(), key_of)).await;
 }
@@ -158,7 +158,7 @@ async fn reaches_a_restarted_process(
 }
 
 #[tokio::test(start_paused = true)]
-async fn workers_in_a_group_move_forward_to_the_old_owner_and_then_to_the_new_owner() {
+async fn during_a_group_migration_requests_go_to_the_old_owner_and_then_to_the_new_one() {
     let (old, new) = (Group::new(), Group::new());
     let old_owner = old.owner("old:1").await;
     let workers = ["a:1", "b:1"].map(|address| new.join_moved_from(&old, address));

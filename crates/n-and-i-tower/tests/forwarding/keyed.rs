@@ -99,12 +99,12 @@ async fn until_it_serves_partitions(state: &KeyedState<Counters>, partitions: us
 
 #[tokio::test(start_paused = true)]
 #[ignore = "long run in real time"]
-async fn planned_changes_under_load_fail_no_request() {
+async fn no_request_fails_under_load_while_replicas_join_drain_and_stop() {
     make_planned_changes_under_load(&[Counters::default()]).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn planned_changes_fail_no_request_that_updates_two_states() {
+async fn no_request_that_updates_two_states_fails_while_replicas_join_drain_and_stop() {
     make_planned_changes_under_load(&[Counters::default(), Counters::default()]).await;
 }
 

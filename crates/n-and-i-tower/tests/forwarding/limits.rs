@@ -28,7 +28,7 @@ use crate::transport::{Call, PATIENCE, http2, read, send, serve, sized, streams}
 
 /// The owner answers one request, declines the next with GOAWAY, and closes the connection.
 #[tokio::test(start_paused = true)]
-async fn a_failed_write_hides_neither_an_answer_nor_a_goaway() {
+async fn a_response_and_a_goaway_are_still_read_after_a_write_to_the_owner_fails() {
     const HEADERS: u8 = 1;
     const SETTINGS_AND_ACK: [u8; 18] = [0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, 0, 4, 1, 0, 0, 0, 0];
     const NO_CONTENT: [u8; 10] = [0, 0, 1, HEADERS, 5, 0, 0, 0, 1, 0x89];
@@ -90,7 +90,7 @@ async fn large_headers_and_trailers_are_forwarded_and_break_no_other_stream() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_window_of_small_events_is_buffered_for_a_caller_that_stops_reading() {
+async fn only_one_http2_window_is_buffered_for_a_caller_that_stops_reading() {
     const EVENT: &[u8] = &[b'.'; 128];
     let produced = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&produced);
@@ -152,7 +152,7 @@ async fn with_headers(address: &str, target: &str, count: usize) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_with_99_headers_and_a_response_with_more_pass() {
+async fn a_request_with_99_headers_and_a_response_with_150_are_forwarded() {
     let describe = async |_: Extension<Shard<String>>, request: Request| {
         let seen = format!("{} with {}", request.uri(), request.headers().len());
         let mut response = Response::builder().header("seen", seen);

@@ -77,7 +77,7 @@ async fn get(forward: ForwardLayer, host: &str) -> (StatusCode, String) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_survive_a_crash_if_they_bypass_the_proxy_or_its_failures_are_mapped() {
+async fn requests_survive_an_owner_crash_if_the_sidecar_is_bypassed_or_its_errors_mapped() {
     let closed_port = Port::claim();
     let group = Group::new();
     let owner = group.owner(&format!("127.0.0.1:{}", closed_port.number())).await;

@@ -159,7 +159,7 @@ async fn callers_that_stop_reading_do_not_block_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_body_over_the_replay_limit_passes() {
+async fn a_body_larger_than_the_replay_buffer_is_forwarded_in_full() {
     let count = async |request: Request| {
         request.into_body().collect().await.unwrap().to_bytes().len().to_string()
     };

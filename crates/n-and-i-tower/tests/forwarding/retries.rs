@@ -113,7 +113,7 @@ async fn a_request_that_keeps_breaking_at_a_proxy_waits_for_the_next_owner() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_arrives_although_the_upload_is_unfinished() {
+async fn a_request_refused_in_the_middle_of_a_large_upload_is_retried() {
     const SIZE: usize = 8_000_000;
     let (listener, address) = listen().await;
     let group = Group::new();

@@ -240,7 +240,7 @@ async fn unread_uploads_of_any_length_block_no_later_upload() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_request_waits_behind_a_low_limit_on_streams() {
+async fn requests_do_not_queue_when_the_owner_allows_few_concurrent_http2_streams() {
     for limit in [1, 5] {
         let (listener, address) = listen().await;
         let (_owner, forward) = Group::with_owner(&address).await;
@@ -278,7 +278,7 @@ async fn pinging_a_former_owner_does_not_close_the_connection() {
 /// The owner keeps its port open but accepts no more connections, so a ping gets no answer.
 #[tokio::test(start_paused = true)]
 #[ignore = "long run in real time"]
-async fn an_upgraded_connection_lasts_while_its_former_owner_sends() {
+async fn an_upgraded_connection_to_a_former_owner_stays_open_while_data_arrives() {
     let (listener, address) = listen().await;
     let group = Group::new();
     let owner = group.owner(&address).await;

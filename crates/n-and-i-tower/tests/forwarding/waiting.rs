@@ -81,7 +81,7 @@ async fn requests_for_an_unreachable_owner_share_their_retries_and_succeed_when_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_or_cancelled_probe_does_not_hold_the_other_requests() {
+async fn a_hung_or_cancelled_retry_does_not_block_other_requests_to_the_same_owner() {
     for is_cancelled in [false, true] {
         let (_owner, forward) = Group::with_owner("a:1").await;
         let attempts = Arc::new(AtomicUsize::new(0));
@@ -123,7 +123,7 @@ async fn retries_to_a_worker_that_keeps_refusing_back_off() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn beyond_the_waiting_limit_a_request_gets_503_at_once() {
+async fn a_request_gets_503_at_once_when_too_many_are_already_waiting() {
     let group = Group::new();
     let (owner, successor) = (group.owner("a:1").await, group.bystander());
     let (forward, _) = Network::attach(layer(&successor).with_waiting_limit(3), Duration::ZERO);
@@ -143,7 +143,7 @@ async fn beyond_the_waiting_limit_a_request_gets_503_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_request_waits_after_the_last_replicas_were_told_to_stop() {
+async fn requests_fail_fast_when_all_replicas_are_shutting_down() {
     for count in [1, 2] {
         let group = Group::new();
         let mut workers = vec![group.owner("a:1").await];
@@ -244,7 +244,7 @@ fn spawn_upload(layer: &ForwardLayer, frames: usize) -> (JoinHandle<usize>, Arc<
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_uploads_are_read_within_a_budget_and_lose_nothing() {
+async fn uploads_waiting_for_an_owner_are_buffered_within_a_memory_budget_and_arrive_whole() {
     const FRAMES_PER_MIB: usize = 64;
     let group = Group::new();
     let (owner, successor) = (group.owner("a:1").await, group.bystander());

@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_described_key_is_short_and_safe_to_print() {
+    fn describe_key_truncates_long_keys_and_escapes_control_characters() {
         assert_eq!((-7_i64).describe_key().unwrap(), "-7");
         assert_eq!("a\n\u{1b}".describe_key().unwrap(), r#""a\n\u{1b}""#);
         assert_eq!([0xff_u8, 1].describe_key().unwrap(), "ff01");

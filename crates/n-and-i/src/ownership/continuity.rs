@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_same_revision_of_the_same_era_bridges_an_outage() {
+    fn ownership_is_continuous_across_an_outage_only_if_epoch_and_revision_are_unchanged() {
         let after = |is_sure, rest: &[(u64, Answer)]| {
             let before = [(1, new_era(1, is_sure)), (2, renewed(3))];
             owned_since(&[&before, rest].concat())

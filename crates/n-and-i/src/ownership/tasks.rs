@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rebalancing_worker_owns_only_the_tasks_of_both_its_pairs() {
+    fn a_rebalancing_worker_owns_only_tasks_in_both_its_old_and_new_assignment() {
         let pair = |i, n| Pair::new(i, n).unwrap();
         let changing = Share::new(pair(0, 3), pair(0, 2));
         assert_eq!(

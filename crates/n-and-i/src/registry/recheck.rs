@@ -93,7 +93,7 @@ mod tests {
     use crate::config::Config;
 
     #[test]
-    fn checks_back_off_until_the_group_is_active_again() {
+    fn rechecks_of_a_missing_group_back_off_until_it_is_active_again() {
         let recheck = Recheck::default();
         let interval = Duration::from_secs(1);
         let config = Config::new("silent", interval).unwrap();

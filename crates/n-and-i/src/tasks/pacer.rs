@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stall_allows_only_a_small_burst_and_keeps_the_queue_order() {
+    fn after_a_stall_only_a_small_burst_of_tasks_starts_and_in_queue_order() {
         let at = |millis| Instant::from_elapsed(Duration::from_millis(millis));
         let mut pacer = Pacer::new(NonZeroU32::new(100).unwrap());
         let tickets: Vec<_> = (0..251).map(|_| pacer.join()).collect();

@@ -68,7 +68,7 @@ fn bytes_for_reloads(partitions: i32, calls: usize) -> u64 {
 }
 
 #[test]
-fn one_more_concurrent_reload_costs_the_same_with_many_partitions() {
+fn memory_per_concurrent_reload_does_not_scale_with_the_partition_count() {
     let [few, many] = [8, 512].map(|partitions| {
         (bytes_for_reloads(partitions, 200) - bytes_for_reloads(partitions, 100)) / 100
     });

@@ -106,7 +106,7 @@ fn a_late_renewal_of_a_lease_seen_as_expired_gives_a_new_lease_without_a_drain()
 }
 
 #[test]
-fn a_lease_lives_until_the_driver_stops_but_not_longer_than_the_stream() {
+fn after_stop_a_lease_ends_when_the_driver_exits_or_the_stream_is_dropped() {
     for is_dropped in [false, true] {
         let (_time, _registry, mut driver, mut peers) = start();
         driver.run(INTERVAL * 5 / 2);
@@ -182,7 +182,7 @@ impl Woken {
 }
 
 #[test]
-fn the_consumer_is_woken_by_a_change_and_by_the_end() {
+fn the_consumer_is_woken_by_a_change_and_by_the_end_of_the_stream() {
     let woken = Arc::new(Woken::default());
     let waker = Waker::from(Arc::clone(&woken));
     let (_time, _registry, mut driver, mut peers) = start();
@@ -271,7 +271,7 @@ fn a_shutdown_signal_is_dropped_with_the_driver() {
 }
 
 #[test]
-fn a_worker_that_was_told_to_stop_is_not_counted() {
+fn a_worker_that_was_told_to_stop_sends_no_further_registration() {
     // It counts when it is asked, and not only when its future is polled.
     let mut workers = Workers::new(config());
     let registry = workers.registry.clone();

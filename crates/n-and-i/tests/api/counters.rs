@@ -138,7 +138,7 @@ fn a_registration_extends_the_expiry_of_only_the_current_counter() {
 }
 
 #[test]
-fn a_plain_increment_extends_a_counters_expiry_only_on_request() {
+fn an_increment_extends_a_counters_expiry_only_if_the_expire_flag_is_set() {
     let mut store = empty();
     for (at, expire, kept_until) in [(1000, false, 1030), (1004, false, 1030), (1008, true, 1038)] {
         increment(&mut store, at, expire);
@@ -209,7 +209,7 @@ fn is_refused(
 }
 
 #[test]
-fn neither_a_clock_step_nor_a_failover_shortens_a_takeover_by_partitions() {
+fn a_clock_step_or_failover_does_not_shorten_the_wait_to_switch_to_a_lease_table() {
     let (mut store, mut request) = (empty(), Request::new(WorkerId::from_u128(2), Says::Stays));
     register(&mut store, 1000);
     assert!(is_refused(&mut store, 2000, ServerId(1), &mut request));
@@ -218,7 +218,7 @@ fn neither_a_clock_step_nor_a_failover_shortens_a_takeover_by_partitions() {
 }
 
 #[test]
-fn an_expired_lease_table_is_kept_for_a_day_or_until_pairs_take_over() {
+fn an_expired_lease_table_is_kept_for_a_day_or_until_a_legacy_worker_registers() {
     let (mut store, mut request) = (empty(), Request::new(WorkerId::from_u128(2), Says::Stays));
     assert!(!is_refused(&mut store, 1000, ServerId(1), &mut request));
     assert!(!store.is_expired(seconds(87_000)) && store.is_expired(seconds(88_000)));

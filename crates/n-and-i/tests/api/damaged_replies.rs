@@ -27,7 +27,7 @@ fn read(pages: &[&str]) -> Option<Box<View>> {
 
 /// The script may have run, so no other error would be true.
 #[test]
-fn a_damaged_answer_is_read_or_leaves_the_outcome_unknown() {
+fn a_damaged_script_reply_either_parses_or_is_reported_as_malformed() {
     assert!(ANSWERS.iter().all(|answer| wire::parse_answer(answer).is_ok()));
     search(|damage| {
         let result = wire::parse_answer(&damage.one_of(ANSWERS));
@@ -36,7 +36,7 @@ fn a_damaged_answer_is_read_or_leaves_the_outcome_unknown() {
 }
 
 #[test]
-fn a_damaged_reply_about_pairs_is_read_or_has_a_message() {
+fn a_damaged_legacy_reply_either_parses_or_gives_an_error_with_a_message() {
     let group = group();
     let registrations =
         ["ok 3 35 1 3 1f 2e 7 ahead 9 unprotected refused 2 250 12 1", "late 3 12", "terms 250"];
@@ -55,7 +55,7 @@ fn a_damaged_reply_about_pairs_is_read_or_has_a_message() {
 }
 
 #[test]
-fn a_damaged_view_is_refused_or_lists_no_partition_twice() {
+fn parsing_a_damaged_group_view_never_yields_a_partition_twice() {
     let changes = format!("changes {REDIS_VIEW}");
     let two_pages = REDIS_VIEW.replacen("ab-17 0", "ab-17 1", 1);
     let last_page = "page ab-17 0\nd m 38 1800000000600000 9 2 2,6 four 0/0/0\t\t";
@@ -80,7 +80,7 @@ fn a_damaged_view_is_refused_or_lists_no_partition_twice() {
 }
 
 #[test]
-fn a_view_with_more_partitions_than_there_can_be_is_refused() {
+fn a_group_view_with_an_impossible_partition_count_is_rejected() {
     let with = |count| read(&[&REDIS_VIEW.replacen("5000 8", &format!("5000 {count}"), 1)]);
     assert!(with(65_536).is_some());
     assert!(with(u32::MAX).is_none());

@@ -29,7 +29,7 @@ fn the_driver_starts_at_most_two_timers_per_request_and_has_no_spurious_wake_ups
 }
 
 #[test]
-fn a_timer_that_ends_at_the_deadline_is_kept() {
+fn the_driver_reuses_a_timer_that_already_fires_at_the_next_deadline() {
     let (time, registry, mut driver, _peers) = start();
     // The second registration is due when the first would have been given up.
     driver.run(INTERVAL / 2);

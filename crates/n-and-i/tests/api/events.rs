@@ -75,7 +75,7 @@ fn a_workers_start_lease_and_stop_are_logged_in_order() {
 }
 
 #[test]
-fn a_join_is_logged_as_a_disagreeing_pair() {
+fn a_join_is_logged_as_a_change_of_group_size_and_a_rebalance() {
     let (log, _logging) = logging();
     let (_time, registry, mut driver, _peers) = start();
     driver.run(LEASED);
@@ -93,7 +93,7 @@ fn a_join_is_logged_as_a_disagreeing_pair() {
 }
 
 #[test]
-fn partitions_that_are_lost_are_logged_with_those_that_are_left() {
+fn a_rebalance_logs_both_the_lost_and_the_remaining_partitions() {
     let (log, _logging) = logging();
     let (_time, registry, mut driver, mut peers) = start_with(partitioned());
     driver.run(LEASED);
@@ -114,7 +114,7 @@ fn partitions_that_are_lost_are_logged_with_those_that_are_left() {
 }
 
 #[test]
-fn work_that_is_dropped_is_reported() {
+fn work_dropped_at_the_drain_deadline_is_logged_as_a_warning() {
     let (log, _logging) = logging();
     let (time, registry, mut driver, peers) = start();
     let work = |_| std::future::pending::<Result<(), Infallible>>();
@@ -444,7 +444,7 @@ fn check_events_in(path: &Path) -> usize {
 
 /// Reads the source, because no test triggers every event.
 #[test]
-fn no_event_of_any_crate_records_a_debug_form() {
+fn no_log_event_in_any_crate_uses_debug_formatting() {
     for arguments in ["?delay", "group, delay = ?pause", r#"delay = format!("{pause:?}")"#] {
         assert!(uses_debug(arguments), "{arguments}");
     }

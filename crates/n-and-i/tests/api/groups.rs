@@ -160,7 +160,7 @@ fn a_worker_without_a_partition_is_notified_once() {
 }
 
 #[test]
-fn a_worker_with_other_terms_is_refused_with_an_error_that_names_both_terms() {
+fn a_worker_with_mismatched_group_parameters_gets_an_error_that_names_both_sets() {
     let slower = Config::new("virtual", 2 * INTERVAL).unwrap().with_prefix("p:").unwrap();
     let (pairs, four, five) = (config(), partitioned(), config().with_partitions(5).unwrap());
     let groups = [pairs.group(), four.group(), five.group(), slower.group()].map(Group::clone);
@@ -264,7 +264,7 @@ fn a_registry_and_a_runtime_can_be_shared_by_an_arc() {
 }
 
 #[test]
-fn a_hung_leave_request_delays_the_stop_by_at_most_the_gap() {
+fn a_hung_leave_request_times_out_so_that_the_worker_stops() {
     let (time, registry, mut driver, mut peers) = start_with(partitioned());
     driver.run(INTERVAL * 5 / 2);
     assert!(change(&mut peers).lease().is_some());

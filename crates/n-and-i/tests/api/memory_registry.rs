@@ -63,7 +63,7 @@ fn no_previous_count_is_reported_after_an_interval_without_registrations() {
 }
 
 #[test]
-fn a_clock_that_returns_to_an_interval_renews_its_stamp() {
+fn an_interval_gets_a_new_stamp_when_the_clock_steps_back_into_it() {
     let [original, _, reopened, next] = replies([1000, 1010, 1005, 1010]);
     assert_eq!((reopened.interval, reopened.previous_stamp), (100, None));
     assert_ne!(reopened.stamp, original.stamp);

@@ -85,7 +85,7 @@ fn a_loop_over_next_can_tell_a_panic_from_a_shutdown() {
 }
 
 #[test]
-fn the_stream_ends_if_the_log_panics_at_the_stop() {
+fn the_stream_ends_even_if_the_tracing_subscriber_panics_during_shutdown() {
     let (time, _registry, mut driver, mut peers) = start();
     let _logging = tracing::subscriber::set_default(Log::panicking_at("discover stopped"));
     peers.stop();

@@ -35,7 +35,7 @@ fn is_ready<F: Future>(future: &mut Pin<impl DerefMut<Target = F>>) -> bool {
 }
 
 #[test]
-fn a_join_takes_only_the_newcomers_partitions_and_the_rest_stay_leased() {
+fn a_worker_keeps_its_lease_on_the_partitions_that_a_newcomer_does_not_take() {
     let (time, registry, mut driver, mut peers, whole) = alone();
     joined(&registry, &mut driver, &[1]);
     let change = change(&mut peers);

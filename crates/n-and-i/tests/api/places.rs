@@ -110,7 +110,7 @@ fn no_previous_stamp_is_reported_after_a_failover_an_empty_interval_or_a_clock_s
 }
 
 #[test]
-fn the_store_keeps_at_most_three_intervals_of_workers() {
+fn the_store_prunes_departed_workers_so_its_size_stays_bounded() {
     let mut group = Group::new();
     let crowd: Vec<u128> = (0..500).collect();
     for round in 0..40_u128 {

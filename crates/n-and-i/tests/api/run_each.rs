@@ -156,7 +156,7 @@ fn a_short_registry_outage_or_data_loss_ends_no_work() {
 }
 
 #[test]
-fn work_restarts_after_a_lease_expiry_unless_it_waits_in_live() {
+fn work_restarts_after_a_lease_expiry_unless_it_awaits_partition_live() {
     let mut group =
         Group::settled(Size { workers: 1, partitions: 2 }, async |_, partition: Partition| {
             let token = partition.token();
@@ -191,7 +191,7 @@ fn work_restarts_after_a_lease_expiry_unless_it_waits_in_live() {
 
 /// Only one worker is cut off from the registry.
 #[test]
-fn work_waiting_in_live_ends_when_another_worker_owns_its_partition() {
+fn work_awaiting_partition_live_ends_when_another_worker_takes_the_partition() {
     let mut group = Group::settled(
         Size { workers: 1, partitions: 1 },
         async |time: Time, partition: Partition| {
@@ -217,7 +217,7 @@ fn work_waiting_in_live_ends_when_another_worker_owns_its_partition() {
 }
 
 #[test]
-fn work_that_does_not_return_in_time_is_dropped_and_the_rest_goes_on() {
+fn work_that_misses_the_drain_deadline_is_dropped_and_its_partition_is_handed_over() {
     let config = config().with_partitions(4).unwrap().with_time_to_finish(INTERVAL / 2);
     let mut group = Group::of(Workers::new(config));
     group.join(async |_, partition: Partition| {
@@ -345,7 +345,7 @@ fn a_partition_reports_its_remaining_lease_and_drain_time() {
 }
 
 #[test]
-fn a_partition_task_knows_its_tasks() {
+fn a_partition_reports_which_ids_and_keys_it_owns() {
     let group =
         Group::settled(Size { workers: 1, partitions: 7 }, async |_, partition: Partition| {
             let number = partition.number();

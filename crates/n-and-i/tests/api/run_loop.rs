@@ -54,7 +54,7 @@ fn drain_the_one_for_intervals(drain: f64) -> impl Fn(Time, Lease<Partitions>) -
 /// Who comes to own more need not wait for what is in flight, but it must not keep the rest from
 /// being worked on for ever either.
 #[test]
-fn old_work_may_drain_after_a_gain_until_the_new_leases_first_drain_deadline() {
+fn after_gaining_partitions_old_work_is_dropped_if_it_does_not_drain_in_time() {
     for (drain, end) in [(1.25, "6.58 end"), (100.0, "6.77 dropped")] {
         let mut worker = Worker::start_with(partitioned(), drain_the_one_for_intervals(drain));
         worker.pass_intervals(2.75);
@@ -231,7 +231,7 @@ fn a_driver_panic_makes_the_loop_panic_after_the_drain() {
 
 /// The driver's task is stuck, say in a registry that blocks its thread.
 #[test]
-fn work_is_dropped_at_the_deadline_without_the_driver() {
+fn work_is_dropped_at_the_drain_deadline_even_if_the_driver_is_stuck() {
     let mut worker = Worker::start(drain_for_intervals(100.0));
     worker.pass_intervals(3.0);
     worker.pass_intervals_without_driver(2.0);
@@ -239,7 +239,7 @@ fn work_is_dropped_at_the_deadline_without_the_driver() {
 }
 
 #[test]
-fn work_that_polls_ended_first_starts_no_job_after_the_lease() {
+fn work_that_checks_lease_ended_first_starts_no_job_after_its_lease_ends() {
     let mut worker = Worker::start(|time, lease| async move {
         use futures_lite::future::or;
         loop {

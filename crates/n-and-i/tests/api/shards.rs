@@ -46,7 +46,7 @@ impl Drop for DropHook {
 }
 
 #[test]
-fn a_request_that_is_being_refused_is_not_logged_as_an_expired_guard() {
+fn a_request_refused_during_shutdown_causes_no_false_guards_expired_log() {
     let log = Log::default();
     let _logging = tracing::subscriber::set_default(log.clone());
     let time = Time::default();

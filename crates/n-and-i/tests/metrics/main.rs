@@ -169,7 +169,7 @@ fn the_owned_ratio_is_the_fraction_of_partitions_owned() {
 }
 
 #[test]
-fn no_partition_is_counted_per_transition_even_if_the_consumer_sees_no_change() {
+fn each_change_to_owning_no_partition_is_counted_even_if_the_consumer_misses_it() {
     let config = config().with_partitions(1).unwrap();
     let group = config.group().clone();
     let (numbers, time, registry, mut driver, mut peers) = recorded(config);
@@ -192,7 +192,7 @@ fn no_partition_is_counted_per_transition_even_if_the_consumer_sees_no_change() 
 }
 
 #[test]
-fn a_lease_that_expires_leaves_the_gauges_and_comes_back() {
+fn the_ownership_gauges_reset_when_a_lease_expires_and_recover_with_the_next_lease() {
     let (numbers, _time, registry, mut driver, _peers) = start();
     driver.run(LEASED);
     registry.plan([Fault::Hang, Fault::Hang]);
@@ -223,7 +223,7 @@ fn a_clock_step_is_counted_with_or_without_a_lease() {
 }
 
 #[test]
-fn two_workers_of_a_group_in_one_process_add_up() {
+fn the_metrics_of_two_workers_of_a_group_in_one_process_add_up() {
     let numbers = Numbers::new();
     let mut workers = Workers::new(config());
     (0..2).for_each(|_| numbers.during(|| workers.join()));
@@ -251,7 +251,7 @@ fn two_workers_of_a_group_in_one_process_add_up() {
 }
 
 #[test]
-fn work_that_is_dropped_is_counted() {
+fn work_dropped_at_the_drain_deadline_is_counted() {
     let (numbers, _time, registry, mut driver, peers) = start();
     let work = |_| std::future::pending::<Result<(), Infallible>>();
     let mut running = Box::pin(peers.run(work));

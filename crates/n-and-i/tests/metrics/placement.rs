@@ -9,7 +9,7 @@ use n_and_i_test_support::manual::{Driver, Time, partitioned};
 use crate::numbers::Numbers;
 
 #[test]
-fn the_load_and_the_hottest_partitions_show_until_the_worker_ends() {
+fn gauges_report_the_load_and_the_hottest_partitions_until_the_worker_ends() {
     let (numbers, time) = (Numbers::new(), Time::default());
     let registry = Server::on(time.clone()).registry();
     let (peers, driver) = discover(registry, time.clone(), partitioned().with_load_balancing());
@@ -56,7 +56,7 @@ fn a_worker_that_has_slowed_down_is_counted_until_it_recovers() {
 }
 
 #[test]
-fn the_partitions_that_nobody_has_room_for_show_until_the_worker_ends() {
+fn a_gauge_counts_partitions_that_no_worker_has_room_for_until_the_worker_ends() {
     let (numbers, time) = (Numbers::new(), Time::default());
     let registry = Server::on(time.clone()).registry();
     let config = partitioned().with_max_partitions(1).unwrap();

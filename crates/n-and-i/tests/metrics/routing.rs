@@ -22,7 +22,7 @@ fn start(registry: impl Registry + Clone, time: &Time) -> (Driver, n_and_i::Gate
 }
 
 #[test]
-fn an_unreachable_peer_shows_until_it_answers_or_the_gateway_ends() {
+fn a_gauge_counts_an_unreachable_peer_until_it_answers_or_the_gateway_ends() {
     let (numbers, time) = (Numbers::new(), Time::default());
     let (mut drivers, gateway) = start(Server::on(time.clone()).registry(), &time);
     let read = || numbers.gauges("n_and_i_unreachable_peers").into_values().collect::<Vec<_>>();

@@ -9,7 +9,7 @@ use n_and_i_test_support::manual::partitioned;
 use crate::{LEASED, recorded};
 
 #[test]
-fn failures_are_counted_even_if_their_warnings_are_left_out() {
+fn task_failures_are_counted_even_if_their_warnings_are_suppressed() {
     let (numbers, _time, _registry, mut driver, peers) = recorded(partitioned());
     driver.run(LEASED);
     let source = TaskSource::new(async |_| Ok::<_, Infallible>((0..1_500).map(|key| (key, ()))));

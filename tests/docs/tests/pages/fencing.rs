@@ -30,7 +30,7 @@ async fn owned(peers: &mut Peers) -> Lease {
 /// Two real owners of one task, one after the other. The first is late, as if its process had been
 /// suspended.
 #[tokio::test]
-async fn a_table_refuses_a_late_writer() {
+async fn the_documented_sql_rejects_a_write_with_a_stale_fencing_token() {
     let [prepare, claim, mark] = statements();
     let database = Connection::open_in_memory().unwrap();
     database.execute_batch("CREATE TABLE feeds (id bigint, due bigint)").unwrap();

@@ -31,7 +31,7 @@ fn the_page_shows_the_tested_pool() {
 }
 
 #[tokio::test]
-async fn a_query_gets_past_idle_connections_that_are_silent() {
+async fn a_query_succeeds_although_all_idle_pool_connections_are_unresponsive() {
     let database = TestDatabase::create();
     let (pool, proxy, connections) = full_pool(&database).await;
     drop(connections);

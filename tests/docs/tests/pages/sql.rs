@@ -33,7 +33,7 @@ async fn run(database: &mut PgConnection, sql: &str) -> u64 {
 }
 
 #[tokio::test]
-async fn postgres_finds_the_partitions_of_names_numbers_and_uuids() {
+async fn postgres_computes_the_same_partitions_as_rust_for_names_numbers_and_uuids() {
     let empty = TestDatabase::create();
     let mut database = PgConnection::connect(&empty.url()).await.unwrap();
     let add_column = quoted("-- PostgreSQL\n", ";");

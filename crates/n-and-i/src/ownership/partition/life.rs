@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn one_busy_holder_ends_the_work_at_the_deadline() {
+    fn work_ends_at_the_drain_deadline_if_one_of_its_handles_is_still_busy() {
         let (mut life, _) = lapsed();
         life.handle_tick(at(10));
         life.handle_grant(11);
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn suspended_work_ends_if_a_holder_stops_waiting() {
+    fn suspended_work_ends_if_one_of_its_handles_stops_waiting_for_the_lease() {
         let (mut life, holders) = suspended();
         life.update_holder(holders[0], Holder::end_wait);
         assert_eq!(life.state(), LifeState::Ended);
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_holder_that_saw_the_lapse_decides_between_resume_and_restart() {
+    fn work_that_saw_its_lease_expire_resumes_only_if_it_waits_for_a_new_grant() {
         let (mut waits, holders) = lapsed();
         waits.update_holder(holders[1], |holder| holder.observe(false));
         let (mut quits, mut hesitates) = (waits.clone(), waits.clone());

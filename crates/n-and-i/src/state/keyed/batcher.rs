@@ -179,7 +179,7 @@ mod tests {
 
     /// Otherwise a batch whose callers leave one by one would take quadratic time.
     #[test]
-    fn callers_that_leave_a_waiting_batch_wake_nobody() {
+    fn cancelling_calls_in_a_queued_batch_wakes_no_other_caller() {
         let batcher = Batcher::new(1, 500);
         let doubler = Doubler { batcher, gate: Arc::default(), batches: Arc::default() };
         let _closed = doubler.gate.try_lock();
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn waiting_requests_share_a_batch_that_outlives_the_one_that_opened_it() {
+    fn queued_calls_share_a_batch_that_runs_even_if_its_first_caller_cancels() {
         let batcher = Batcher::new(1, 3);
         let doubler = Doubler { batcher, gate: Arc::default(), batches: Arc::default() };
         let closed = doubler.gate.try_lock();

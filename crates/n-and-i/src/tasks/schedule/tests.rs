@@ -82,7 +82,7 @@ impl Bench {
 }
 
 #[test]
-fn a_healthy_round_is_one_call() {
+fn all_partitions_are_loaded_in_one_call_when_none_fails() {
     let mut bench = Bench::new(63, []);
     assert!(bench.schedule.poll_call(bench.now, &bench.owned, &[]).is_none());
     assert_eq!(bench.round(), [bench.owned.clone()]);
@@ -90,7 +90,7 @@ fn a_healthy_round_is_one_call() {
 }
 
 #[test]
-fn one_bad_partition_is_found_in_one_round_unless_it_is_the_probe() {
+fn bisection_isolates_one_failing_partition_in_one_pass_unless_it_is_probed_first() {
     for count in [2, 3, 63, 64] {
         let rounds: usize = (0..count).map(|bad| Bench::new(count, [bad]).settle()).sum();
         assert_eq!(rounds, count.unsigned_abs() as usize + 1, "{count} partitions");
@@ -101,7 +101,7 @@ fn one_bad_partition_is_found_in_one_round_unless_it_is_the_probe() {
 }
 
 #[test]
-fn any_set_of_bad_partitions_is_found() {
+fn bisection_isolates_any_set_of_failing_partitions() {
     for bits in 0..1 << 9 {
         let mut bench = Bench::new(9, (0..9).filter(|partition| bits >> partition & 1 == 1));
         assert!(bench.settle() <= 9, "{:?}", bench.bad);
@@ -111,7 +111,7 @@ fn any_set_of_bad_partitions_is_found() {
 }
 
 #[test]
-fn bad_partitions_stay_apart_until_each_is_repaired() {
+fn failing_partitions_are_loaded_separately_until_each_is_repaired() {
     let mut bench = Bench::new(63, [3, 60]);
     bench.settle();
     for pause in [2, 4, 8, 10, 10] {
@@ -127,7 +127,7 @@ fn bad_partitions_stay_apart_until_each_is_repaired() {
 }
 
 #[test]
-fn many_bad_partitions_take_turns() {
+fn each_of_many_failing_partitions_is_eventually_retried() {
     let mut bench = Bench::new(63, 0..40);
     for _ in 0..20 {
         bench.round();
@@ -137,7 +137,7 @@ fn many_bad_partitions_take_turns() {
 }
 
 #[test]
-fn a_repaired_suspect_loads_even_if_all_others_fail() {
+fn a_repaired_partition_loads_even_if_all_others_fail() {
     let mut bench = Bench::new(4, [0]);
     bench.settle();
     bench.bad = [1, 2, 3].into();
@@ -168,7 +168,7 @@ fn an_outage_that_ends_before_the_probe_needs_no_bisection() {
 }
 
 #[test]
-fn an_outage_stops_a_search_and_is_reported_for_all_partitions() {
+fn an_outage_stops_the_bisection_and_is_reported_for_all_partitions() {
     let mut bench = Bench::new(251, [7]);
     bench.now = bench.schedule.due();
     for _ in 0..4 {
@@ -186,7 +186,7 @@ fn an_outage_stops_a_search_and_is_reported_for_all_partitions() {
 }
 
 #[test]
-fn a_partition_that_hangs_is_found_with_one_timeout_per_round() {
+fn isolating_a_hanging_partition_costs_one_timeout_per_reload() {
     let mut bench = Bench { latency: TIMEOUT, ..Bench::new(63, [7]) };
     assert_eq!(bench.round().len(), 3);
     for _ in 0..7 {
@@ -196,7 +196,7 @@ fn a_partition_that_hangs_is_found_with_one_timeout_per_round() {
 }
 
 #[test]
-fn lost_partitions_are_forgotten_and_a_gained_bad_one_stays_apart() {
+fn a_failing_partition_is_forgotten_when_lost_and_loaded_separately_when_gained() {
     let mut bench = Bench::new(8, [3, 20]);
     bench.round();
     bench.round();
@@ -209,7 +209,7 @@ fn lost_partitions_are_forgotten_and_a_gained_bad_one_stays_apart() {
 }
 
 #[test]
-fn a_round_ends_when_its_partitions_are_lost() {
+fn a_reload_ends_when_the_worker_loses_all_its_partitions() {
     let mut bench = Bench::new(8, [3]);
     bench.now = bench.schedule.due();
     bench.call(&[]);
@@ -218,7 +218,7 @@ fn a_round_ends_when_its_partitions_are_lost() {
 }
 
 #[test]
-fn requests_share_a_call_unless_their_partition_is_suspect() {
+fn reload_requests_share_a_call_unless_their_partition_has_been_failing() {
     let mut bench = Bench::new(8, [3]);
     bench.settle();
     let all = bench.owned.clone();
@@ -230,7 +230,7 @@ fn requests_share_a_call_unless_their_partition_is_suspect() {
 }
 
 #[test]
-fn requests_and_a_search_take_turns() {
+fn requested_reloads_alternate_with_the_calls_of_a_bisection() {
     let mut bench = Bench::new(63, [7]);
     bench.now = bench.schedule.due();
     bench.owned.insert(100);
@@ -243,7 +243,7 @@ fn requests_and_a_search_take_turns() {
 }
 
 #[test]
-fn a_request_that_fails_during_a_round_is_retried_after_it() {
+fn a_requested_reload_that_fails_during_a_full_reload_is_retried_after_it() {
     let mut bench = Bench::new(8, 0..9);
     bench.now = bench.schedule.due();
     bench.call(&[]);
@@ -256,7 +256,7 @@ fn a_request_that_fails_during_a_round_is_retried_after_it() {
 }
 
 #[test]
-fn requests_that_keep_failing_do_not_prevent_the_search() {
+fn reload_requests_that_keep_failing_do_not_starve_the_bisection() {
     let mut bench = Bench { latency: Duration::from_secs(2), ..Bench::new(63, [7]) };
     let all = bench.owned.clone();
     for _ in 0..60 {

@@ -56,7 +56,7 @@ fn a_shared_store_passes_the_partitions_of_a_crashed_worker_to_its_successor() {
 }
 
 #[test]
-fn a_worker_with_pairs_ends_with_a_configuration_error() {
+fn a_worker_without_a_partition_count_gets_a_configuration_error_from_a_lease_store() {
     let time = Time::default();
     let (peers, driver) = discover(OneTable::on(&time), time.clone(), config());
     assert!(Driver::of(&time, driver).poll());
@@ -65,7 +65,7 @@ fn a_worker_with_pairs_ends_with_a_configuration_error() {
 }
 
 #[test]
-fn the_blanket_implementation_leaves_room_for_wrappers() {
+fn the_blanket_registry_impl_does_not_conflict_with_a_users_wrapper_impl() {
     struct Wrapper<R>(R);
 
     impl<R: Registry> Registry for Box<Wrapper<R>> {

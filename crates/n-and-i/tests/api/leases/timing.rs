@@ -43,7 +43,7 @@ fn a_group_recovers_from_an_outage_as_fast_as_the_conformance_tables_say() {
 }
 
 #[test]
-fn a_crowd_that_starts_gets_its_share_and_no_lease_expires() {
+fn sixty_workers_that_join_at_once_get_equal_shares_and_no_lease_expires() {
     let (mut group, _) = settled(Size { workers: 4, partitions: 256 });
     (0..60).for_each(|_| group.join());
     let mut owned = [0; 64];

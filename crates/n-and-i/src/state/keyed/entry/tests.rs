@@ -82,7 +82,7 @@ fn a_save_includes_all_updates_made_before_it_starts() {
 }
 
 #[test]
-fn edits_take_turns() {
+fn a_second_edit_of_a_key_waits_until_the_first_ends() {
     let mut key = Key::loaded();
     assert_eq!(key.entry.begin_edit(), Some(10));
     assert_eq!(key.entry.begin_edit(), None);
@@ -93,7 +93,7 @@ fn edits_take_turns() {
 }
 
 #[test]
-fn an_edit_wakes_one_waiter_which_passes_the_turn_on_if_it_is_cancelled() {
+fn a_finished_edit_wakes_one_waiter_and_the_next_if_that_one_is_cancelled() {
     let mut key = Key::loaded();
     key.entry.begin_edit();
     for caller in ['B', 'c', 'd', 'e'] {
@@ -107,7 +107,7 @@ fn an_edit_wakes_one_waiter_which_passes_the_turn_on_if_it_is_cancelled() {
 }
 
 #[test]
-fn a_save_is_dropped_only_if_nobody_waits_for_it_or_has_seen_it() {
+fn a_save_is_skipped_only_if_no_caller_awaits_it_and_no_edit_has_read_its_value() {
     for is_seen in [false, true] {
         let mut key = Key::loaded();
         key.increment('A');
@@ -121,7 +121,7 @@ fn a_save_is_dropped_only_if_nobody_waits_for_it_or_has_seen_it() {
 }
 
 #[test]
-fn a_refused_save_keeps_the_stored_value_and_voids_the_edit_that_saw_it() {
+fn a_refused_save_keeps_the_stored_value_and_fails_the_edit_based_on_the_unsaved_one() {
     let mut key = Key::loaded();
     key.increment('a');
     assert!(key.schedule());
@@ -134,7 +134,7 @@ fn a_refused_save_keeps_the_stored_value_and_voids_the_edit_that_saw_it() {
 }
 
 #[test]
-fn an_outdated_value_stays_for_the_edit_that_is_based_on_it() {
+fn a_value_marked_outdated_during_an_edit_is_reloaded_only_after_the_edit_is_saved() {
     let mut key = Key::loaded();
     key.entry.begin_edit();
     key.entry.mark_outdated();
@@ -147,7 +147,7 @@ fn an_outdated_value_stays_for_the_edit_that_is_based_on_it() {
 }
 
 #[test]
-fn an_edit_survives_the_success_of_the_save_that_it_saw() {
+fn an_edit_based_on_an_unsaved_value_is_saved_after_that_value() {
     let mut key = Key::loaded();
     key.increment('a');
     key.start_job();
@@ -159,7 +159,7 @@ fn an_edit_survives_the_success_of_the_save_that_it_saw() {
 }
 
 #[test]
-fn an_edit_fails_with_the_save_that_it_saw_even_after_the_reload() {
+fn an_edit_based_on_a_value_whose_save_failed_fails_even_after_a_reload() {
     let mut key = Key::loaded();
     key.increment('a');
     key.start_job();
@@ -178,7 +178,7 @@ fn an_edit_fails_with_the_save_that_it_saw_even_after_the_reload() {
 }
 
 #[test]
-fn abandoning_a_key_answers_everybody() {
+fn abandoning_a_key_returns_an_error_to_every_waiting_caller() {
     let mut key = Key::loaded();
     key.increment('a');
     key.start_job();

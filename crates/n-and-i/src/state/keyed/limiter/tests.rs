@@ -52,7 +52,7 @@ impl Subject {
 }
 
 #[test]
-fn the_call_limit_rises_on_fast_calls_and_falls_on_slow_ones() {
+fn the_concurrency_limit_rises_on_fast_calls_and_falls_on_slow_ones() {
     let mut subject = Subject::with_loads(1_000);
     assert_eq!(subject.running.len(), 50);
     assert_eq!([(); 4].map(|()| subject.round(100, CallEnd::Succeeded)), [100, 200, 400, 800]);
@@ -64,7 +64,7 @@ fn the_call_limit_rises_on_fast_calls_and_falls_on_slow_ones() {
 }
 
 #[test]
-fn the_limit_rises_on_a_slow_storage_until_more_calls_slow_it_down() {
+fn the_concurrency_limit_rises_on_slow_storage_until_latency_grows() {
     let mut subject = Subject::with_loads(1_000);
     subject.round(600, CallEnd::Succeeded);
     assert!(subject.round(600, CallEnd::Succeeded) > 150);
@@ -72,7 +72,7 @@ fn the_limit_rises_on_a_slow_storage_until_more_calls_slow_it_down() {
 }
 
 #[test]
-fn the_call_limit_rises_while_no_call_returns_even_after_a_cut() {
+fn the_concurrency_limit_rises_while_no_call_returns_even_after_it_was_lowered() {
     let mut subject = Subject::with_loads(1_000);
     for (millis, running) in [(999, 50), (1, 75), (1_000, 112)] {
         subject.pass(millis);
@@ -87,7 +87,7 @@ fn the_call_limit_rises_while_no_call_returns_even_after_a_cut() {
 }
 
 #[test]
-fn a_burst_may_wait_for_longer_than_a_lasting_overload() {
+fn calls_may_queue_longer_in_a_burst_than_under_sustained_overload() {
     let mut subject = Subject::with_loads(51);
     subject.limiter.fixed_limit = NonZeroUsize::new(50);
     subject.pass(8_000);
@@ -106,7 +106,7 @@ fn a_burst_may_wait_for_longer_than_a_lasting_overload() {
 }
 
 #[test]
-fn only_several_calls_in_a_row_that_are_too_late_signal_overload() {
+fn load_shedding_starts_only_after_several_slow_calls_in_a_row_are_abandoned() {
     use CallEnd::{Abandoned, Succeeded};
 
     let cases = [
@@ -130,7 +130,7 @@ fn only_several_calls_in_a_row_that_are_too_late_signal_overload() {
 }
 
 #[test]
-fn calls_that_one_stall_has_made_late_signal_no_overload() {
+fn calls_abandoned_during_a_single_stall_do_not_start_load_shedding() {
     let mut subject = Subject::with_loads(1_000);
     subject.round(6_000, CallEnd::Abandoned);
     assert_eq!(subject.refused, 0);
@@ -139,7 +139,7 @@ fn calls_that_one_stall_has_made_late_signal_no_overload() {
 }
 
 #[test]
-fn no_key_is_blamed_while_the_whole_storage_hangs() {
+fn a_timeout_is_attributed_to_its_key_only_if_another_storage_call_succeeds() {
     let mut subject = Subject::with_loads(3);
     subject.pass(10_000);
     let Subject { mut limiter, now, running, .. } = subject;
