@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn exec_passes_on_whether_a_stop_is_announced() {
+    fn the_announced_stop_flag_of_exec_reaches_the_worker_settings() {
         for announces in [true, false] {
             let line = format!(
                 "n-and-i exec --name=x --interval=5s --partitions=4 --redis=redis://127.0.0.1 --announced-stop={announces} -- true"
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn each_command_has_examples_that_work_and_exit_codes() {
+    fn the_help_of_each_command_has_valid_examples_and_lists_exit_codes() {
         let mut program = CommandLine::command();
         program.build();
         for command in program.get_subcommands().filter(|command| command.get_name() != "help") {

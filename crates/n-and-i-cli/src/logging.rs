@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn warnings_stay_unless_a_directive_turns_them_off() {
+    fn warnings_are_logged_unless_the_log_filter_turns_them_off() {
         for (directives, is_enabled) in [
             ("my_app=info", true),
             ("my_app", true),

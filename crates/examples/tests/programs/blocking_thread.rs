@@ -143,7 +143,7 @@ fn long_jobs_are_abandoned_in_an_outage() {
 
 #[test]
 #[ignore = "long run in real time"]
-fn the_example_balances_routes_and_drains_beside_tokio_workers() {
+fn the_example_takes_part_in_load_balancing_routing_and_drains_with_tokio_workers() {
     let server = RedisServer::start();
     let group = MixedGroup::new(&server);
     let handles = [group.join(), group.join()];

@@ -212,7 +212,7 @@ fn an_idle_room_is_unloaded_and_a_stale_copy_is_fenced_off() {
 
 #[test]
 #[ignore = "long run in real time"]
-fn a_room_that_the_database_refuses_does_not_affect_others_in_its_partition() {
+fn failed_writes_of_one_room_do_not_affect_others_in_its_partition() {
     let service = Service::start("rooms", 1, LONG_INTERVAL);
     service.sql("ALTER TABLE rooms ADD CHECK (key <> 31)");
     let address = service.replicas[0].address.clone();

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn neither_a_refusal_nor_the_debug_output_has_the_password() {
+    fn neither_a_url_error_nor_the_debug_output_shows_the_password() {
         for url in [
             "",
             "localhost:5432",

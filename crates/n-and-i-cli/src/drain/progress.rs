@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_drain_needs_force_if_the_others_have_no_room() {
+    async fn a_drain_needs_force_if_the_other_workers_would_exceed_max_partitions() {
         for config in [partitions(4), partitions(4).with_load_balancing()] {
             let view = settled(config.with_max_partitions(3).unwrap()).await;
             let first_step = |action| Progress::new(view.workers[0].id, action).next(&view);
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_worker_that_only_renews_is_reported_after_four_intervals() {
+    async fn a_drain_fails_if_the_worker_keeps_renewing_its_lease_but_ignores_the_command() {
         let mut view = settled(partitions(4)).await;
         let stamp = view.at.as_micros();
         view.workers[0].command = Some(Command { stamp, drain: true });

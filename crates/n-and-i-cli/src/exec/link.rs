@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_deadline_that_did_not_fit_the_socket_is_sent_again() {
+    async fn a_deadline_is_sent_again_if_the_socket_buffer_was_full() {
         let (mut ours, mut theirs) = UnixStream::pair().unwrap();
         ours.writable().await.unwrap();
         let backlog = std::iter::from_fn(|| ours.try_write(b" ").ok()).sum();

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_move_is_recognized_only_by_the_terms_of_its_guard() {
+    fn a_store_migration_is_recognized_by_one_partition_and_an_interval_1_ms_longer() {
         let terms = |millis, partitions| Terms::new(Duration::from_millis(millis), partitions);
         assert!(is_guard(terms(5001, Some(1)), &[]));
         assert!(is_guard(terms(334, Some(1)), &[terms(333, None)]));

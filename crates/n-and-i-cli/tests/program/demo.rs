@@ -115,7 +115,7 @@ fn a_task_that_was_done_twice_is_a_failure() {
 }
 
 #[test]
-fn each_worker_gets_early_tasks_though_partitions_are_contiguous() {
+fn with_many_partitions_each_worker_still_owns_one_of_the_first_100_tasks() {
     for partitions in ["4097", "65536"] {
         let program = Program::start(&["demo", "--partitions", partitions]);
         for worker in ["A", "B", "C"] {

@@ -78,7 +78,7 @@ fn workers_on_postgres_drain_and_resume() {
 }
 
 #[test]
-fn drain_errors_list_the_candidates_and_a_pending_drain_counts_as_drained() {
+fn drain_lists_the_workers_for_a_bad_name_and_refuses_the_last_undrained_worker() {
     for store in Store::both() {
         let drain = |worker: &str| start(&store.url(), "drain", &[worker, "--timeout=0s"]);
         let [id, _] = ["a", "b"].map(|name| {

@@ -103,6 +103,6 @@ fn a_connection_that_closes_late_is_detected() {
 
 #[test]
 #[should_panic(expected = "two owners")]
-fn an_expired_lease_does_not_excuse_a_late_poll() {
+fn a_poll_after_a_takeover_counts_as_two_owners_even_if_the_lease_has_expired() {
     check_takeover("lease expired\npolls 7 at 25 with token 1");
 }

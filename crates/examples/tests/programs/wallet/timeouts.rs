@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 #[tokio::test]
 #[ignore = "real fault scenario"]
-async fn a_frozen_transaction_strands_no_connection_and_loses_its_lock() {
+async fn lock_waits_time_out_and_a_frozen_transaction_loses_its_lock() {
     const LOCK: &str = "SELECT pg_advisory_xact_lock(7)";
     let database = TestDatabase::create();
     let pool = pool::connect_lazy(&database.url()).unwrap();
@@ -35,7 +35,7 @@ async fn a_frozen_transaction_strands_no_connection_and_loses_its_lock() {
 }
 
 #[tokio::test]
-async fn silent_connections_leave_the_pool() {
+async fn the_pool_replaces_connections_that_stop_responding() {
     let database = TestDatabase::create();
     let proxy = FaultProxy::start(database.port());
     let url = format!("postgres://postgres@127.0.0.1:{}/{}", proxy.port(), database.name());

@@ -36,7 +36,7 @@ impl Worker {
 }
 
 #[test]
-fn a_worker_fails_from_the_third_crash_until_its_program_has_run_for_a_minute() {
+fn a_worker_is_unhealthy_from_the_third_crash_until_its_program_runs_for_a_minute() {
     for work in [&[][..], &[Gained(0)]] {
         let mut worker = Worker::default();
         worker.tell(None, work);
@@ -61,7 +61,7 @@ fn crashes_between_long_or_successful_runs_do_not_add_up() {
 }
 
 #[test]
-fn a_program_that_crashed_on_work_does_not_recover_by_running_without_work() {
+fn a_program_that_crashed_with_partitions_must_run_with_partitions_to_be_healthy() {
     let mut worker = Worker::default();
     worker.tell(None, &[Gained(0)]);
     assert!(worker.crash(None, 3, 0));
@@ -73,7 +73,7 @@ fn a_program_that_crashed_on_work_does_not_recover_by_running_without_work() {
 }
 
 #[test]
-fn an_idle_worker_recovers_after_a_minute() {
+fn an_unhealthy_worker_becomes_healthy_after_a_minute_without_partitions() {
     for (id, end) in [(None, Lost(0)), (Some(0), Removed)] {
         let mut worker = Worker::default();
         worker.tell(id, &[Gained(0)]);
@@ -99,7 +99,7 @@ fn a_program_that_keeps_crashing_on_an_idle_worker_does_not_recover() {
 }
 
 #[test]
-fn with_load_balancing_a_broken_release_keeps_failing_through_its_probations() {
+fn with_load_balancing_a_crashing_worker_stays_unhealthy_while_idle_between_retries() {
     let mut worker = Worker::default();
     worker.health.balances_load = true;
     for _ in 0..10 {

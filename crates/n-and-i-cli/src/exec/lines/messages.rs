@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lone_surrogate_does_not_hide_a_failure() {
+    fn a_failed_message_with_a_lone_utf16_surrogate_is_still_parsed() {
         let line = concat!(r#"{"type":"failed","partition":3,"error":"cut \ud83d"}"#, "\n");
         let message = parse(line.as_bytes());
         let Ok(Message::Failed { partition: 3, error }) = &message else { panic!("{message:?}") };
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_line_hides_no_other_and_is_safe_to_log() {
+    fn a_damaged_line_is_safe_to_log_and_the_next_message_is_still_read() {
         search(|damage| {
             let valid = damage.random.pick(&[
                 EXAMPLE,

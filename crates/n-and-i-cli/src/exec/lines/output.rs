@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn prints_pass_through_unchanged() {
+    fn ordinary_program_output_passes_through_unchanged() {
         for line in [
             "x".repeat(65_536) + EXAMPLE,
             "{".repeat(65_536) + EXAMPLE,
@@ -145,14 +145,14 @@ mod tests {
     }
 
     #[test]
-    fn objects_that_share_a_line_are_separated() {
+    fn protocol_messages_are_separated_from_other_json_on_the_same_line() {
         let (prints, messages) = split(format!("{EXAMPLE}{{\"a\": 1}}{EXAMPLE}\n").as_bytes());
         assert_eq!(prints, b"{\"a\": 1}\n");
         assert_eq!(messages, [RELEASED, RELEASED]);
     }
 
     #[test]
-    fn a_damaged_line_is_a_message_or_is_printed_unchanged() {
+    fn a_damaged_line_is_printed_unchanged_unless_it_contains_a_valid_message() {
         let shared =
             format!(r#"{{"level":30}}{EXAMPLE}{{"type":"load","partition":3,"amount":2}}"#);
         search(|damage| {

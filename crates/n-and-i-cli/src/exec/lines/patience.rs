@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_crashes_with_partitions_extend_the_grace_period_up_to_a_limit() {
+    fn repeated_crashes_with_partitions_extend_the_grace_period_to_90_seconds() {
         assert_eq!(graces([(0, true), (1, true), (31, true), (630, true)]), [5, 90, 90, 90]);
     }
 

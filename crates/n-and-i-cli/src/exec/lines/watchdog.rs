@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn each_message_sets_the_next_period() {
+    fn each_alive_message_sets_the_timeout_for_the_next_one() {
         let mut watchdog = Watchdog::default();
         assert_eq!(watchdog.poll_missed(at(100)), None);
         watchdog.handle_alive(at(100), PERIOD);
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_restarts_the_watchdog_period_even_if_it_ends_before_the_deadline() {
+    fn a_pause_of_exec_resets_the_watchdog_timer_even_if_it_ends_before_the_deadline() {
         for resumed in [29, 500] {
             let mut watchdog = Watchdog::default();
             watchdog.handle_alive(at(0), PERIOD);
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_message_does_not_shorten_the_time_to_exit() {
+    fn an_alive_message_does_not_rearm_the_watchdog_of_a_stopping_program() {
         let mut watchdog = Watchdog::Retired;
         watchdog.handle_alive(at(0), PERIOD);
         assert_eq!(fires_by(&mut watchdog, 999), None);

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_info_gives_findings_with_a_remedy() {
+    fn every_finding_from_a_damaged_redis_info_reply_has_a_remedy() {
         let valid = "redis_version:7.0.15\r\nrole:master\r\nconnected_slaves:2\r\n\
                      slave0:ip=a,port=0,lag=1\r\nslave1:ip=b,port=7000,lag=0\r\nmaxmemory:9\r\n\
                      used_memory:1\r\nmaxmemory_policy:allkeys-lru\r\nmin_slaves_good_slaves:1\r\n";

@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn the_remedy_for_disconnected_replicas_is_to_forget_them_first() {
+    fn the_remedy_for_disconnected_replicas_is_sentinel_reset_or_cluster_forget() {
         let mut setup = Replication { replicas: 3, ..recommended() };
         assert_remedies(&setup, &["SENTINEL RESET feeds"]);
         setup.sentinels.clear();
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn with_an_unknown_lag_a_timeout_gives_a_finding_or_a_note_on_the_largest_safe_lag() {
+    fn an_unknown_max_lag_gives_a_note_with_the_safe_value_or_a_finding_if_none_is_safe() {
         let hopeless = unreadable([15_000, 5_999, 15_000]);
         assert_remedies(&hopeless, &["down-after-milliseconds 15000 "]);
         assert_eq!(hopeless.lag_note(), None);
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn the_advised_max_lag_fits_the_timeouts_that_need_no_change() {
+    fn the_advised_max_lag_is_lowered_to_fit_an_acceptable_failover_timeout() {
         let unprotected = |timeouts| Replication { needs_replicas: false, ..unreadable(timeouts) };
         assert_remedies(&unprotected([30_000; 3]), &["max-lag 10 "]);
         assert_remedies(&unprotected([5_000; 3]), &["max-lag 10 ", " 15000 "]);

@@ -148,7 +148,7 @@ mod tests {
     const PLACES: &str = "places 0000030000 00256 1 9c 3 3 4 41 40 3 1f a0 7      2";
 
     #[test]
-    fn guard_keys_are_parsed_with_and_without_partitions() {
+    fn the_stored_group_state_is_parsed_with_and_without_partitions() {
         let guard = Guard::read(COUNTERS).unwrap();
         let expected = Guard {
             partitions: None,
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn history_goes_back_to_the_latest_gap() {
+    fn the_count_history_has_only_the_latest_run_of_consecutive_intervals() {
         let counts = |closed: Vec<Closed>| -> Vec<_> {
             closed.iter().map(|closed| (closed.interval, closed.count)).collect()
         };

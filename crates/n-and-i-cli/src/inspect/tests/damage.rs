@@ -31,7 +31,7 @@ fn report_on_view(page: &str) -> Option<Report> {
 }
 
 #[test]
-fn a_damaged_view_is_refused_or_reported() {
+fn inspect_does_not_panic_on_a_damaged_lease_table_reply() {
     assert_eq!(report_on_view(REDIS_VIEW).unwrap().counts(), [3, 3]);
     search(|damage| {
         if let Some(report) = report_on_view(&damage.text(REDIS_VIEW)) {

@@ -34,7 +34,7 @@ fn singleton() -> Config<Partitions> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failing_singleton_is_a_finding_until_it_has_moved() {
+async fn a_failing_singleton_is_a_finding_until_a_healthy_worker_takes_it_over() {
     let store = Store::new();
     start(&store, "broken", singleton(), |_| true);
     pass(60.0).await;
@@ -51,7 +51,7 @@ async fn a_failing_singleton_is_a_finding_until_it_has_moved() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_singleton_returns_from_a_broken_replica() {
+async fn a_singleton_that_moved_to_a_broken_worker_moves_back_to_the_healthy_one() {
     let store = Store::new();
     let (blip, has_blip) = watch::channel(false);
     start(&store, "a", singleton(), move |_| *has_blip.borrow());
@@ -94,7 +94,7 @@ async fn added_workers_relieve_overloaded_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_partition_with_a_bad_row_is_named() {
+async fn a_task_loading_error_is_reported_only_for_the_partition_with_the_bad_row() {
     let store = Store::new();
     for name in ["a", "b"] {
         let source = TaskSource::new(async |partitions: Vec<i32>| {
@@ -115,7 +115,7 @@ async fn only_the_partition_with_a_bad_row_is_named() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rebalance_that_waits_for_saves_is_a_finding() {
+async fn a_rebalance_blocked_by_failing_shard_saves_is_a_finding() {
     let store = Store::new();
     let (outage, is_away) = watch::channel(true);
     let (peers, _) = store.join("a", partitions(4));

@@ -11,7 +11,7 @@ use crate::inspect::report::OwnerlessReason;
 const JOB: Duration = Duration::from_secs(1);
 
 #[tokio::test(start_paused = true)]
-async fn weighted_shares_are_healthy_and_a_mixed_group_shares_by_count() {
+async fn inspect_shows_shares_by_weight_until_a_worker_without_load_balancing_joins() {
     let store = Store::new();
     let _workers = [("a", 2), ("b", 1), ("c", 1)]
         .map(|(name, weight)| store.start(name, partitions(12).with_weight(weight).unwrap()));
@@ -101,7 +101,7 @@ async fn partitions_that_the_survivors_have_no_room_for_are_a_finding() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unequal_limits_are_a_finding_only_without_load_balancing() {
+async fn unequal_max_partitions_are_a_finding_only_without_load_balancing() {
     let mut reports = Vec::new();
     for config in [partitions(8), partitions(8).with_load_balancing()] {
         let store = Store::new();

@@ -57,7 +57,7 @@ async fn a_crash_of_most_workers_is_a_finding() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn probes_without_renewals_leave_a_group_overdue_for_inspect_and_gateways() {
+async fn requests_that_renew_no_lease_do_not_make_crashed_workers_look_alive() {
     let config = partitions(4);
     let (store, workers) = settled(vec![config.clone(); 2]).await;
     let probe = Request::new(store.view().await.unwrap().workers[0].id, Says::Stays);
@@ -86,7 +86,7 @@ async fn a_crash_of_all_workers_is_a_finding() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drained_worker_is_healthy_but_hides_no_crash() {
+async fn a_drained_worker_is_no_finding_but_crashes_of_the_other_workers_are() {
     for config in [partitions(4), partitions(4).with_load_balancing()] {
         let (store, workers) = settled(vec![config; 3]).await;
         workers[0].handle.drain().unwrap();
@@ -116,7 +116,7 @@ async fn a_drained_worker_is_healthy_but_hides_no_crash() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_standby_does_not_hide_that_no_member_works() {
+async fn a_group_whose_only_live_worker_is_a_standby_is_reported_as_not_working() {
     let (store, _workers) = settled(vec![partitions(1); 2]).await;
     let mut view = store.view().await.unwrap();
     view.workers.sort_by_key(|worker| worker.partitions.len());
@@ -128,7 +128,7 @@ async fn a_standby_does_not_hide_that_no_member_works() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_seemingly_overdue_worker_is_a_finding_only_after_a_renewal_period() {
+async fn a_worker_is_reported_as_silent_only_after_time_for_another_lease_renewal() {
     let (store, _workers) = settled(vec![partitions(4); 2]).await;
     let healthy = store.view().await.unwrap();
     let mut suspect = healthy.clone();
@@ -156,7 +156,7 @@ async fn partitions_that_stay_without_an_owner_are_a_finding() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn partitions_that_the_next_renewals_do_not_reclaim_are_a_finding() {
+async fn partitions_that_no_worker_reclaims_after_data_loss_are_a_finding() {
     let (store, workers) = settled(vec![partitions(4); 2]).await;
     workers[0].crash();
     store.server.restart();

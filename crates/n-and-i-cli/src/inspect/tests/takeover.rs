@@ -50,7 +50,7 @@ async fn measure_wait(old: Terms, new: Terms, delay: f64) -> f64 {
 }
 
 #[test]
-fn the_reported_wait_is_between_one_and_three_times_the_real_wait() {
+fn the_estimated_wait_after_a_config_change_is_one_to_three_times_the_real_wait() {
     let terms = |seconds, partitions| Terms::new(Duration::from_secs(seconds), partitions);
     for (old_seconds, new_seconds) in [(300, 5), (6, 5), (5, 15), (5, 20), (5, 60)] {
         for (old, new) in [(None, None), (None, Some(4)), (Some(4), None), (Some(4), Some(4))] {

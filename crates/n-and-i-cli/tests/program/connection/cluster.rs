@@ -21,7 +21,7 @@ fn drain_and_inspect_find_the_group_through_any_node() {
 
 #[test]
 #[ignore = "real fault scenario"]
-fn a_worker_follows_its_slot_and_outlives_the_node_in_its_url() {
+fn a_worker_survives_a_slot_migration_and_a_failover_of_the_node_in_its_url() {
     let mut cluster = RedisCluster::with_replicas(1);
     let slot = cluster.slot("{x}");
     assert_eq!(cluster.primary(slot), Some(2));

@@ -96,13 +96,13 @@ fn check_pooler(code: &str, refusal: &str, outages: &[(FailsAt, &str)]) {
 }
 
 #[test]
-fn a_worker_waits_out_an_outage_of_a_proxy_but_not_its_refusal() {
+fn a_worker_waits_out_an_outage_behind_a_pooler_but_exits_on_an_unknown_tenant() {
     let outage = (FailsAt::Login, "Couldn't connect to compute node");
     check_pooler("XX000", "Tenant or user not found", &[outage]);
 }
 
 #[test]
-fn a_worker_waits_for_the_servers_of_pgcat_but_not_for_a_missing_pool() {
+fn a_worker_waits_out_an_outage_behind_pgcat_but_exits_on_an_unknown_pool() {
     let outages = [
         (FailsAt::Login, "Pool down for database: feeds, user: worker"),
         (FailsAt::Query, "could not get connection from the pool - AllServersDown"),
@@ -112,7 +112,7 @@ fn a_worker_waits_for_the_servers_of_pgcat_but_not_for_a_missing_pool() {
 
 #[test]
 #[ignore = "long run in real time"]
-fn a_group_moves_between_two_sockets() {
+fn a_group_migrates_between_servers_whose_unix_sockets_differ_only_in_directory() {
     let places = [(); 2].map(|()| {
         let server = PostgresServer::start_with(&["unix_socket_directories=."]);
         // Both sockets get the default port's name, so that only their directories differ.
@@ -138,7 +138,7 @@ fn a_group_moves_between_two_sockets() {
 
 #[test]
 #[ignore = "long run in real time"]
-fn a_version_1_certificate_is_avoided_if_tls_is_optional_and_explained_otherwise() {
+fn an_x509_v1_certificate_causes_a_plaintext_fallback_or_an_error_if_tls_is_required() {
     let rules = "host postgres all 127.0.0.1/32 trust\nhostssl all all 127.0.0.1/32 trust";
     let files = [("server.crt", VERSION_1), ("server.key", VERSION_1), ("pg_hba.conf", rules)];
     let server = PostgresServer::start_with_files(&["ssl=on"], &files);

@@ -82,7 +82,7 @@ fn tls_covers_the_sentinel_and_the_server_that_it_names() {
 }
 
 #[test]
-fn inspect_says_which_sentinel_names_which_server() {
+fn inspect_shows_which_primary_each_sentinel_reports() {
     let [mut primary, other] = [(); 2].map(|()| RedisServer::start());
     let [right, wrong] = [&primary, &other].map(|server| Sentinel::watching(server.port(), ""));
     right.await_contact();

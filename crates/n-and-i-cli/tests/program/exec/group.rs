@@ -85,7 +85,7 @@ impl Group {
 /// A late renewal may restart any program at any time, so the test does not follow single runs.
 #[test]
 #[ignore = "real fault scenario"]
-fn a_group_stays_exclusive_whatever_happens_to_its_workers() {
+fn no_task_has_two_owners_through_kills_freezes_and_a_redis_outage() {
     let group = Group { server: RedisServer::start(), log: TaskLog::new() };
     let program_of = |supervisor: &Program| {
         eventually("a program runs", || children(worker(supervisor)).first().copied())

@@ -11,7 +11,7 @@ use crate::exec::timing::{LONG_INTERVAL, vacant_server};
 const WARNING: &str = "too many partitions for a single worker";
 
 #[test]
-fn the_longest_list_of_partitions_fits() {
+fn the_longest_allowed_partition_list_fits_in_an_environment_variable() {
     let server = vacant_server();
     let options = ["--partitions=23693", "--restart=never"];
     let worker = start_shell(&server, LONG_INTERVAL, &options, "echo ${#N_AND_I_PARTITIONS} bytes");
@@ -22,7 +22,7 @@ fn the_longest_list_of_partitions_fits() {
 // Other architectures may have larger pages, and so a higher limit.
 #[cfg(target_arch = "x86_64")]
 #[test]
-fn a_longer_list_is_refused_with_the_limit() {
+fn a_partition_list_too_long_for_an_environment_variable_ends_exec_with_an_error() {
     let server = vacant_server();
     let mut worker = start_shell(&server, LONG_INTERVAL, &["--partitions=23694"], "sleep 600");
     assert_eq!(worker.end().code(), Some(126));

@@ -46,7 +46,7 @@ fn stop_first_run(worker: &mut Program) {
 }
 
 #[test]
-fn a_program_survives_its_bad_lines() {
+fn malformed_messages_are_logged_and_do_not_restart_the_program() {
     let bad = r#"read -r; printf '{released\e[2J\n'; printf '{released%0200000d\n' 0
         echo '{"type":"released","partition":0,"id":1}'
         echo '{"type":"released","partition":-9,"id":1}'"#;
@@ -153,7 +153,7 @@ fn a_program_that_crashes_or_closes_a_pipe_restarts_and_gains_its_partitions_aga
 }
 
 #[test]
-fn without_restarts_exec_passes_on_the_last_prints_and_the_exit_code() {
+fn without_restarts_exec_forwards_the_programs_final_output_and_exit_code() {
     let server = vacant_server();
     let mut worker = start(
         &server,
@@ -209,7 +209,7 @@ fn json_logs_of_node_reach_a_slow_reader_of_a_non_blocking_pipe() {
 
 #[test]
 #[ignore = "long run in real time"]
-fn the_last_prints_of_a_crash_reach_a_slow_reader_after_a_restart() {
+fn the_final_output_of_a_crashed_program_reaches_a_slow_reader_after_a_restart() {
     let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
     // The prints fill both pipes. The second run prints nothing, and shuts `exec` down.
     let script = "[ -e ran ] || { touch ran; seq 20000; exit 1; }

@@ -54,7 +54,7 @@ fn deploy(log: &TaskLog, old: [Program; 2], place: &[&str]) -> [Program; 2] {
 
 #[test]
 #[ignore = "long run in real time"]
-fn a_group_moves_while_it_runs_and_no_task_has_two_owners() {
+fn no_task_has_two_owners_while_a_running_group_migrates_between_stores() {
     let (log, database) = (TaskLog::new(), TestDatabase::create());
     let servers = [vacant_server(), RedisServer::start()];
     let [first, second] = servers.each_ref().map(RedisServer::url);

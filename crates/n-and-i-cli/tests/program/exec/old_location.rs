@@ -24,7 +24,7 @@ fn a_url_from_the_environment_reaches_neither_the_program_nor_the_output() {
 }
 
 #[test]
-fn an_empty_variable_does_not_disable_the_guard() {
+fn an_empty_moved_from_url_variable_is_a_usage_error() {
     let server = RedisServer::start();
     let mut worker = Program::run(shell(&server, "1s", &[], "true").env(VARIABLE, ""));
     assert_eq!(worker.end().code(), Some(2));
@@ -32,7 +32,7 @@ fn an_empty_variable_does_not_disable_the_guard() {
 }
 
 #[test]
-fn two_urls_for_the_same_server_are_not_treated_as_a_move() {
+fn a_moved_from_url_that_reaches_the_same_server_does_not_block_the_worker() {
     let server = RedisServer::start();
     let proxy = FaultProxy::start(server.port());
     let alias = format!("redis://127.0.0.1:{}", proxy.port());

@@ -54,7 +54,7 @@ fn a_worker_with_a_ready_file_holds_one_connection() {
 }
 
 #[test]
-fn a_gateway_finds_the_address_and_a_bad_one_is_refused() {
+fn a_gateway_finds_a_workers_address_and_exec_rejects_an_invalid_address() {
     let database = Database::new();
     let mut refused = start(&database.url(), &["--address=a\x1bb", "--", "true"]);
     assert_eq!(refused.end().code(), Some(2));

@@ -14,7 +14,7 @@ fn count(worker: &Program, text: &str) -> usize {
 }
 
 #[test]
-fn the_first_work_is_logged_once_in_each_mode() {
+fn a_worker_logs_once_that_it_has_tasks_in_each_exec_mode() {
     for mode in [&[][..], &["-v"], &["--each"], &["--json-lines"]] {
         let server = vacant_server();
         let options = [&["--partitions=3"], mode].concat();

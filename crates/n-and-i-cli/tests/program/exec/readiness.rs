@@ -90,7 +90,7 @@ fn a_worker_is_ready_while_it_waits_for_incompatible_old_workers_to_leave() {
 
 #[test]
 #[ignore = "long run in real time"]
-fn a_worker_that_waits_for_a_move_is_ready_only_if_the_new_store_accepts_writes() {
+fn during_a_store_migration_a_worker_is_ready_only_if_the_new_store_accepts_writes() {
     let ([old, new], directory) =
         ([(); 2].map(|()| RedisServer::start()), tempfile::tempdir().unwrap());
     let running = start_shell(&old, "1s", &[], WORKS[3]);

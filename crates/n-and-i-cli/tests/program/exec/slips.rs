@@ -30,7 +30,7 @@ fn sigquit_to_every_process_of_exec_drains_the_program_with_its_stop_signal() {
 }
 
 #[test]
-fn an_inherited_pair_causes_one_warning_and_reaches_every_program() {
+fn an_inherited_n_and_i_n_variable_causes_one_warning_and_reaches_every_program() {
     let server = vacant_server();
     let script = r#"echo "$N_AND_I_PARTITION has $N_AND_I_N"; exec sleep 600"#;
     let mut command = shell(&server, LONG_INTERVAL, &["--partitions=2", "--each"], script);
@@ -43,7 +43,7 @@ fn an_inherited_pair_causes_one_warning_and_reaches_every_program() {
 }
 
 #[test]
-fn inherited_partitions_cause_a_warning_with_pairs() {
+fn an_inherited_partitions_variable_causes_a_warning_in_pairs_mode() {
     let server = RedisServer::start();
     let mut command = shell(&server, "1s", &[], DRAINS);
     let worker = Program::run(command.env("N_AND_I_PARTITIONS", "0,1"));
@@ -51,7 +51,7 @@ fn inherited_partitions_cause_a_warning_with_pairs() {
 }
 
 #[test]
-fn a_prefix_from_a_file_is_shown_escaped_and_still_works() {
+fn a_prefix_with_a_carriage_return_causes_a_warning_but_still_works() {
     let server = RedisServer::start();
     let worker = start_shell(&server, "200ms", &["--partitions=1", "--prefix", "prod:\r"], DRAINS);
     let warning = worker.wait_for_error(STRAY);

@@ -32,7 +32,7 @@ fn assert_advises_deleting_the_key(seen: &Value) {
 }
 
 #[test]
-fn a_deleted_record_is_a_finding_until_the_whole_key_is_deleted() {
+fn a_deleted_worker_record_is_a_finding_until_the_groups_redis_key_is_deleted() {
     let store = Store::Redis(RedisServer::start());
     let [mut first, mut second] = two_owners(&store);
     delete_field(&store, &format!("w{}", second.request.worker));

@@ -35,7 +35,7 @@ fn assert_problems(url: &str, expected: &[&str]) {
 }
 
 #[test]
-fn a_foreign_counter_is_a_finding_at_any_interval() {
+fn another_implementations_counter_for_the_group_is_a_finding_at_any_interval() {
     for interval_seconds in [HOUR, 60] {
         beside_a_group(|server| {
             assert_problems(&server.url(), &[]);
@@ -47,7 +47,7 @@ fn a_foreign_counter_is_a_finding_at_any_interval() {
 }
 
 #[test]
-fn a_counter_at_the_interval_of_the_group_is_found_without_a_scan() {
+fn another_implementations_counter_with_the_groups_interval_is_found_without_a_scan() {
     beside_a_group(|server| {
         server.command::<()>(&["ACL", "SETUSER", "default", "-scan"]);
         let intervals_ago = 0;
@@ -68,7 +68,7 @@ fn the_counters_of_a_former_group_are_not_a_finding() {
 }
 
 #[test]
-fn a_counter_of_another_interval_is_a_finding_beside_pairs() {
+fn a_counter_with_a_different_interval_is_a_finding_in_pairs_mode() {
     let server = RedisServer::start();
     let _worker = worker(&server.url(), None);
     has_problems(&settled_report(&server.url(), &[]), &[]);
@@ -95,7 +95,7 @@ fn watching_scans_for_counters_once_and_not_for_each_snapshot() {
 }
 
 #[test]
-fn deleting_a_foreign_counter_clears_its_finding_without_another_scan() {
+fn deleting_another_implementations_counter_clears_its_finding_without_a_new_scan() {
     beside_a_group(|server| {
         let intervals_ago = 0;
         count(server, 2 * HOUR, intervals_ago);

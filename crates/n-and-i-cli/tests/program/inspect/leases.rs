@@ -189,7 +189,7 @@ fn assert_first_is_silent(store: &Store) {
 }
 
 #[test]
-fn on_redis_a_crash_is_detected_from_the_answer_numbers() {
+fn on_redis_a_crash_is_detected_from_the_other_workers_renewals() {
     let store = Store::Redis(RedisServer::start());
     // `inspect` takes a third of an interval to confirm. The others are silent after a whole one.
     let mut workers = uneven_workers(&store, Duration::from_secs(15));
@@ -211,7 +211,7 @@ fn on_postgres_a_crash_is_detected_from_the_time_of_the_latest_request() {
 }
 
 #[test]
-fn refused_workers_are_reported_with_their_terms() {
+fn workers_refused_for_their_config_or_version_are_reported_with_the_reason() {
     for store in Store::both() {
         let mut worker = Worker::new(&store, "first", 4);
         worker.ask(Says::Stays, "");

@@ -42,7 +42,7 @@ fn groups_of_every_prefix_are_listed_until_their_workers_leave() {
 }
 
 #[test]
-fn pairs_are_listed_among_many_keys_and_a_denied_scan_is_an_error() {
+fn a_pairs_group_is_found_among_many_redis_keys_and_a_denied_scan_is_an_error() {
     let server = RedisServer::start();
     let fill = r"for n = 1, 5000 do redis.call('SET', n, '') end
         return redis.call('MSET', '{foreign}:guard', 'text', '{\255}:guard', '', '{}:guard', '')";
@@ -85,7 +85,7 @@ fn more_groups_take_no_more_scans_even_if_their_tables_are_unreadable() {
 }
 
 #[test]
-fn an_unreadable_group_is_listed_with_a_foreign_counter_of_its_own_interval() {
+fn another_implementations_counter_is_reported_even_if_the_group_is_unreadable() {
     let store = Store::Redis(RedisServer::start());
     let Store::Redis(server) = &store else { unreachable!() };
     for name in ["a", "b", "c"] {
@@ -190,7 +190,7 @@ fn listing_groups_in_postgres_reads_rows_in_proportion_to_their_number() {
 }
 
 #[test]
-fn a_reader_sees_a_group_in_a_released_schema() {
+fn a_read_only_user_can_list_groups_before_and_after_a_schema_upgrade() {
     let database = Database::new();
     let url = database.url();
     assert_eq!(list(&url, &[]), (3, "no groups".to_owned()));

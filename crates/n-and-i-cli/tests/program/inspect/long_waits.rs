@@ -57,7 +57,7 @@ fn end_long_wait(store: &Store, options: &[&str]) -> String {
 }
 
 #[test]
-fn a_long_wait_for_partitions_is_named_and_ends_when_only_that_group_is_deleted() {
+fn inspect_estimates_a_refused_workers_wait_and_deleting_the_old_group_ends_it() {
     for store in Store::both() {
         Worker::sole_owner(&store, "", "x");
         Worker::sole_owner(&store, "other:", "x");
@@ -71,7 +71,7 @@ fn a_long_wait_for_partitions_is_named_and_ends_when_only_that_group_is_deleted(
 }
 
 #[test]
-fn a_long_wait_for_pairs_is_named_and_ends_when_the_group_is_deleted() {
+fn with_pairs_inspect_estimates_a_refused_workers_wait_and_deleting_the_group_ends_it() {
     let server = RedisServer::start();
     leave_pairs_behind(&server);
     let remedy = end_long_wait(&Store::Redis(server), &[]);
@@ -80,7 +80,7 @@ fn a_long_wait_for_pairs_is_named_and_ends_when_the_group_is_deleted() {
 
 /// The store does not record such refusals, so there is no finding that could name the wait.
 #[test]
-fn a_long_interval_gets_a_note_with_the_wait_for_pairs_and_for_partitions() {
+fn inspect_notes_how_long_new_workers_would_wait_for_a_group_with_a_long_interval() {
     let server = RedisServer::start();
     leave_pairs_behind(&server);
     let notes = report(&server.url(), &[])["notes"].to_string();

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_settings_give_findings_with_a_remedy() {
+    fn every_finding_from_damaged_replication_settings_has_a_remedy() {
         let valid = "name feeds down-after-milliseconds 30000 num-slaves 2";
         assert_eq!(sentinel(valid).unwrap().down_after, 30_000);
         search(|damage| {

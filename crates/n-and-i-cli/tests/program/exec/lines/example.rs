@@ -119,18 +119,18 @@ fn join_and_leave(store: [&str; 2], mode: &str, program: &str) {
 
 #[test]
 #[ignore = "long run in real time"]
-fn a_join_restarts_nobody_with_pipes() {
+fn a_joining_worker_restarts_no_program_with_json_lines() {
     join_and_leave(["--redis", &vacant_server().url()], "--json-lines", PYTHON_WITH_PIPES);
 }
 
 #[test]
 #[ignore = "long run in real time"]
-fn a_join_restarts_nobody_with_node_on_redis() {
+fn a_joining_worker_restarts_no_node_program_on_redis() {
     join_and_leave(["--redis", &vacant_server().url()], "--socket", NODE);
 }
 
 #[test]
 #[ignore = "long run in real time"]
-fn a_join_restarts_nobody_with_python_on_postgres() {
+fn a_joining_worker_restarts_no_python_program_on_postgres() {
     join_and_leave(["--postgres", &TestDatabase::create().url()], "--socket", PYTHON);
 }

@@ -71,7 +71,7 @@ fn wait_for_failing(server: &RedisServer, expected: &[(i32, &str)]) {
 }
 
 #[test]
-fn a_failure_shows_until_the_partition_recovers_or_the_program_ends() {
+fn a_partition_is_listed_as_failing_until_it_recovers_or_the_program_ends() {
     let server = vacant_server();
     let mut relay = Relay::start(&server);
     relay.wait_for_gains(2);

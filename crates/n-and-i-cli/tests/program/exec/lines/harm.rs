@@ -104,7 +104,7 @@ fn in_every_mode_a_worker_stays_unready_while_its_program_crashes_on_work() {
 
 #[test]
 #[ignore = "real fault scenario"]
-fn one_unavailable_pod_lets_a_rollout_pass_a_poisonous_partition() {
+fn with_max_unavailable_1_a_rollout_finishes_although_a_partition_crashes_its_owner() {
     let mut deployment = Deployment::start(INTERVAL, &SOCKET, &crashes_on("5"));
     deployment.run_until("the owner is not ready", |deployment| {
         deployment.old.iter().any(|pod| crashes(&pod.worker) > 3 && !pod.is_ready())

@@ -168,7 +168,7 @@ fn the_guide_shows_the_python_example() {
 
 /// Users compare this release with that of their copy.
 #[test]
-fn each_file_names_the_release_in_which_it_last_changed() {
+fn each_run_tasks_source_file_names_the_release_in_which_it_last_changed() {
     let frozen = fs::read_dir(format!("{EXAMPLES}/../../tests/released/exec")).unwrap();
     let releases: Vec<_> = frozen.map(|entry| entry.unwrap().path()).collect();
     let current = format!("It last changed in n-and-i {}.", env!("CARGO_PKG_VERSION"));
@@ -226,7 +226,7 @@ fn inspect_shows_that_every_task_fails_until_the_tasks_recover() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long run in real time"]
-async fn each_key_has_one_owner_beside_a_rust_worker_and_the_released_pollers() {
+async fn each_key_has_one_owner_in_a_group_of_rust_python_and_node_workers() {
     let server = RedisServer::start();
     let keys: Vec<_> = (0..100).flat_map(|id| [json!(id), json!(format!("user-{id}"))]).collect();
     let folders = LANGUAGES.map(|language| (Files::with_keys(&json!(keys)), language));

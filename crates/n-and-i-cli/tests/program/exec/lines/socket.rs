@@ -41,7 +41,7 @@ fn a_program_that_ends_before_it_connects_never_joins() {
 }
 
 #[test]
-fn the_directory_is_private_and_is_removed_whichever_process_is_killed() {
+fn the_socket_directory_is_private_and_is_removed_whichever_process_is_killed() {
     let server = RedisServer::start();
     let options = [&SOCKET[..], &["--restart=never"]].concat();
     for target in [worker, Program::pid] {
@@ -54,7 +54,7 @@ fn the_directory_is_private_and_is_removed_whichever_process_is_killed() {
 }
 
 #[test]
-fn a_removed_directory_is_recreated_for_the_next_run() {
+fn a_removed_socket_directory_is_recreated_when_the_program_restarts() {
     let server = vacant_server();
     let script = format!("{PRINT_PATH}; echo pid $$; exec {PYTHON}");
     let worker = start_shell(&server, LONG_INTERVAL, &SOCKET, &script);
@@ -189,7 +189,7 @@ fn two_exits_with_code_0_do_not_delay_the_handover_as_two_crashes_do() {
 
 #[test]
 #[ignore = "real fault scenario"]
-fn a_drain_by_an_operator_outlasts_a_slow_restart() {
+fn a_worker_drained_by_an_operator_stays_drained_after_its_program_restarts_slowly() {
     let (server, directory) = (vacant_server(), tempfile::tempdir().unwrap());
     let [gate, pid_file] = ["gate", "pid"].map(|name| directory.path().join(name));
     fs::write(&gate, "").unwrap();

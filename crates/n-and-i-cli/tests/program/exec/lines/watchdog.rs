@@ -45,7 +45,7 @@ fn the_watchdog_is_disarmed_after_a_restart() {
 
 #[test]
 #[ignore = "real fault scenario"]
-fn a_pause_of_exec_gives_the_program_a_fresh_period() {
+fn the_watchdog_timer_restarts_when_a_paused_exec_resumes() {
     let (server, directory) = (vacant_server(), TempDir::new().unwrap());
     let period = Duration::from_secs(12);
     let exec = start(&server, &directory, period);

@@ -97,7 +97,7 @@ fn an_expired_certificate_is_refused() {
 
 #[test]
 #[ignore = "long run in real time"]
-fn logins_and_their_refusals_pass_through_the_tunnel() {
+fn with_verify_ca_valid_logins_work_and_refused_logins_report_the_servers_error() {
     let setup = issued(&subject("project:instance", &[]));
     execute(
         &setup.server,

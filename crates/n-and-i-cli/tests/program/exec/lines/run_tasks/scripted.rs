@@ -102,7 +102,7 @@ fn keys_map_to_partitions_as_in_rust() {
 }
 
 #[test]
-fn a_failing_key_is_retried_alone_and_a_failing_load_changes_nothing() {
+fn a_failing_task_or_a_failure_to_load_keys_restarts_no_other_task() {
     for language in LANGUAGES {
         let owner = Owner::start(language, &json!(["fails", 0, 1, 2, 3, 4]), USUAL);
         let have_started = || (0..5).all(|key| owner.starts(&key.to_string()) > 0).then_some(());
@@ -186,7 +186,7 @@ fn python_stops_tasks_that_miss_a_cancellation_or_wait_for_a_thread() {
 
 /// Each of these loads keeps a thread. In Node, nothing could ever end such a wait.
 #[test]
-fn python_starts_no_more_loads_while_four_hang() {
+fn python_stops_loading_keys_while_four_earlier_loads_hang() {
     let [python, _] = LANGUAGES;
     let settings = Settings { threads: 8, constants: &[("LOAD_TIMEOUT", 0.5)], ..USUAL };
     let owner = Owner::start(python, &json!([]), settings);
@@ -201,7 +201,7 @@ fn python_starts_no_more_loads_while_four_hang() {
 /// Before Python 3.13, a `TaskGroup` that fails leaves a cancellation pending on its task. In
 /// 3.11.2, each later `asyncio.timeout` of that task then raises `CancelledError`.
 #[test]
-fn python_restarts_work_without_the_cancellation_of_a_failed_task_group() {
+fn python_restarts_a_task_with_no_pending_cancellation_after_a_task_group_fails() {
     let [python, _] = LANGUAGES;
     let owner = Owner::start(python, &json!(["group"]), QUICK_RETRIES);
     eventually("the task restarts", || (owner.starts("group") > 3).then_some(()));
