@@ -96,7 +96,7 @@ fn a_refused_parameter_is_not_named_if_it_may_be_a_part_of_the_password() {
 }
 
 #[test]
-fn an_encoded_password_changes_no_other_part_and_a_damaged_url_has_a_message() {
+fn a_percent_encoded_password_parses_and_a_damaged_url_never_gets_an_empty_message() {
     search(|damage| {
         let (start, end) = damage.random.pick(URLS);
         let mut password = String::new();

@@ -9,7 +9,7 @@ use rustls::ClientConfig;
 use rustls::crypto::CryptoProvider;
 
 #[tokio::test]
-async fn the_registry_connects_and_the_service_still_gets_its_default_provider() {
+async fn connecting_with_tls_leaves_the_default_rustls_provider_to_the_application() {
     // sqlx verifies the first certificate. It refuses the second, for which our tunnel takes over.
     for is_ca in [IsCa::NoCa, IsCa::Ca(BasicConstraints::Unconstrained)] {
         let key = KeyPair::generate().unwrap();

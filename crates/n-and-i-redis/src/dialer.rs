@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn the_head_start_of_a_kept_connection_attempt_ends_before_the_attempt_expires() {
+    fn a_new_connection_attempt_loses_its_priority_before_the_earlier_attempt_expires() {
         let interval = Duration::from_secs(7);
         assert_eq!(head_start(interval, ATTEMPT_LIFETIME), interval / 5);
         // A worker with pairs retries an interval after its request has timed out.

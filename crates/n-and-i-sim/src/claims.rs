@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_partitions_keep_their_drain_window_when_the_worker_keeps_others() {
+    fn granting_a_partition_that_a_rebalanced_worker_still_drains_is_a_violation() {
         let lease = |worker, pairs, stage, from| lease(worker, pairs, Some(12), stage, from);
         let mut claims = Claims::default();
         assert_eq!(claims.grant(lease(0, [pair(0, 2); 2], 7, 0)), None);

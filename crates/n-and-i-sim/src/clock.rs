@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_reading_maps_to_the_first_moment_that_reaches_it() {
+    fn a_clock_reading_converts_to_the_earliest_simulated_time_at_which_it_is_reached() {
         for fast in [-10_000, -1, 0, 1, 10_000] {
             let clock = WorkerClock::new(1_000, 77, fast);
             for reading in [77, 78, 1_000_000, 999_999_999_999] {

@@ -30,7 +30,7 @@ fn measure(counter: &'static Counter, scenario: Scenario) -> u64 {
 }
 
 #[test]
-fn ten_times_the_workers_need_about_as_many_copies_of_the_store() {
+fn simulating_ten_times_the_workers_copies_the_store_at_most_three_times_as_often() {
     let [small, large] = [10, 100].map(|workers| {
         measure(&STORE_COPIES, Scenario::new(workers, Faults::all()).with_partitions(251))
     });
@@ -38,7 +38,7 @@ fn ten_times_the_workers_need_about_as_many_copies_of_the_store() {
 }
 
 #[test]
-fn each_worker_with_a_pair_needs_a_few_comparisons_in_a_group_of_any_size() {
+fn the_overlap_check_for_pairs_needs_at_most_20_comparisons_per_worker() {
     for workers in [50, 500] {
         let comparisons = measure(&COMPARISONS, Scenario::new(workers, Faults::all()));
         let budget = 20 * u64::try_from(workers).unwrap();

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_schedule_error_names_the_period_that_is_out_of_range() {
+    fn a_schedule_refuses_an_out_of_range_time_between_changes_and_names_the_value() {
         for every in [0.1, 1.0, 4.5, 1e6] {
             let schedule = Schedule::new(Plan::RollingRestart, every);
             assert_eq!(schedule, Ok(Schedule { plan: Plan::RollingRestart, every, lead: 0.0 }));

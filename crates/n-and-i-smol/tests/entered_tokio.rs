@@ -53,7 +53,7 @@ fn fails_within(runtime: &Runtime, server: &RedisServer, message: &str, field: &
 }
 
 #[test]
-fn a_worker_inside_an_idle_tokio_runtime_logs_failures_until_smol_is_preferred() {
+fn a_worker_inside_an_idle_tokio_runtime_fails_until_prefer_smol_is_called() {
     let server = RedisServer::start();
     let running = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     // Nobody runs these two.

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_later_miss_does_not_hide_that_the_request_may_have_run() {
+    fn a_timeout_followed_by_a_misdirected_retry_still_returns_504() {
         let mut attempts = Attempts::default();
         attempts.begin();
         attempts.doubt(WorkerId::from_u128(1), ForwardError::TimedOut { timeout: Duration::ZERO });

@@ -34,7 +34,7 @@ fn header(name: &'static str, value: &'static str) -> (http::HeaderName, HeaderV
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_marker_restores_the_uri_and_a_damaged_one_cannot_change_the_path() {
+async fn forwarding_headers_restore_the_uri_and_damaged_ones_cannot_change_the_path() {
     let server = Server::new();
     let peers = paused::join(server.registry(), paused::partitions(1));
     let receiver = peers.handle();
@@ -94,7 +94,7 @@ fn a_damaged_grpc_timeout_is_ignored_or_survives_a_round_trip() {
 }
 
 #[test]
-fn a_damaged_address_is_refused_or_keeps_the_path() {
+fn a_damaged_peer_address_cannot_change_the_path_of_a_forwarded_request() {
     search(|damage| {
         let address = damage.one_of(&["10.0.0.7:8080", "https://rooms-0.rooms:8443/", "[::1]:80"]);
         if let Ok(uri) = address::uri_at(&address, &Uri::from_static(PATH), false) {

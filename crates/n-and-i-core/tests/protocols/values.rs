@@ -26,7 +26,7 @@ fn a_pair_has_its_index_below_its_count() {
 }
 
 #[test]
-fn each_task_belongs_to_exactly_one_pair_of_a_count() {
+fn each_task_is_owned_by_exactly_one_of_n_workers() {
     for task in (0..100).chain([u64::from(u32::MAX), u64::MAX]) {
         for n in [1, 2, 3, 7, 100] {
             let owners = (0..n).filter(|&i| pair(i, n).owns(task));
@@ -47,7 +47,7 @@ fn a_share_is_a_single_pair_only_if_its_two_pairs_are_equal() {
 }
 
 #[test]
-fn a_share_owns_the_tasks_of_both_pairs() {
+fn a_share_owns_only_the_tasks_that_both_of_its_pairs_own() {
     let owned = |share: Share| (0..15).filter(|&task| share.owns(task)).collect::<Vec<_>>();
     assert_eq!(owned(Share::new(pair(2, 4), pair(2, 4))), [2, 6, 10, 14]);
     assert_eq!(owned(Share::new(pair(2, 4), pair(2, 3))), [2, 14]);
@@ -79,7 +79,7 @@ fn server_times_and_stamps_are_displayed_with_all_digits() {
 }
 
 #[test]
-fn a_timing_accepts_its_bounds() {
+fn timing_accepts_the_smallest_and_largest_interval_and_gap() {
     for interval in [Duration::from_millis(1), Timing::MAX_INTERVAL] {
         for gap in [0.000_001, 0.499_999] {
             let timing = Timing::new(interval, gap).expect("within the bounds");

@@ -39,7 +39,7 @@ fn never_reconnecting(mut builder: Builder) -> Builder {
 }
 
 #[tokio::test]
-async fn a_temporary_client_reports_the_new_era_of_an_empty_server() {
+async fn a_temporary_client_recreates_the_group_on_an_empty_replacement_server() {
     let [old, new] = [(); 2].map(|()| RedisServer::start());
     let proxy = FaultProxy::start(old.port());
     let (_client, registry) = dedicated(&never_reconnecting(builder(proxy.port()))).await;
@@ -76,7 +76,7 @@ async fn a_temporary_client_takes_over_while_a_reconnect_hangs() {
 }
 
 #[tokio::test]
-async fn a_temporary_client_that_connects_through_sentinels_reports_no_new_era() {
+async fn a_temporary_client_behind_sentinels_fails_rather_than_report_a_new_epoch() {
     let server = RedisServer::start();
     let proxy = FaultProxy::start(server.port());
     let sentinel = Sentinel::watching(proxy.port(), "");

@@ -97,7 +97,7 @@ fn groups_are_listed_outside_tokio() {
 }
 
 #[test]
-fn a_stand_in_client_connects_outside_tokio() {
+fn a_temporary_client_connects_outside_tokio() {
     let server = RedisServer::start();
     let proxy = FaultProxy::start(server.port());
     let an_hour = ReconnectPolicy::new_constant(0, 3_600_000);
@@ -126,7 +126,7 @@ fn a_registry_that_was_created_outside_tokio_works_only_inside() {
 }
 
 #[test]
-fn a_shutdown_leaves_the_outcome_unknown_only_for_a_request_in_flight() {
+fn a_runtime_shutdown_leaves_the_outcome_unknown_only_for_a_request_in_flight() {
     let server = RedisServer::start();
     let (runtime, registry) = stalled(&server);
     let config = group(MINUTE);

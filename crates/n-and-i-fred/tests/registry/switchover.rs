@@ -23,7 +23,7 @@ async fn a_gateway_follows_a_switchover() {
 }
 
 #[tokio::test]
-async fn a_missing_group_neither_interrupts_the_client_nor_leaks_a_connection() {
+async fn reading_a_missing_group_neither_reconnects_the_client_nor_leaks_a_connection() {
     let server = RedisServer::start();
     let (_client, registry) = connected(&builder(server.port())).await;
     let others = || {

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_client_with_the_secret_of_this_login_reaches_the_server() {
+    fn only_a_client_with_the_secret_of_the_current_login_gets_through_the_tunnel() {
         let mut earlier = String::new();
         log_in(async |options, _| earlier = options.get_database().unwrap().to_owned());
         log_in(async |options, server| {

@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn known_nodes_are_tried_in_turn_and_a_foreign_node_at_a_known_address_is_refused() {
+    fn known_nodes_are_tried_round_robin_and_a_node_of_another_cluster_is_refused() {
         let [a, b, c] = ["a", "b", "c"].map(|host| address(host, 6379));
         let node = |id: &str, at: &ConnectionAddr| Node {
             id: id.into(),

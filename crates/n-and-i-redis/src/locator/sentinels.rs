@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_sentinel_reply_elects_only_the_named_server() {
+    fn damaged_sentinel_replies_cannot_change_the_address_of_the_elected_primary() {
         let valid = "ip b port 7000 runid  config-epoch 3 num-slaves 2 num-other-sentinels 2 \
                      role-reported master";
         let elect = |states: [String; 2]| {

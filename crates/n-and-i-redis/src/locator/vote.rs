@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn five_sentinels_give_one_result_in_any_order_even_if_it_is_decided_early() {
+    fn an_early_decision_among_five_sentinels_matches_the_full_vote_in_any_order() {
         // A sentinel lacks the id after its own restart, and has a stale one after the server's.
         let kinds = [
             answer("a", Some("first")),
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_for_a_replica_goes_only_to_its_own_primary() {
+    fn a_vote_for_a_replica_is_transferred_only_to_the_primary_that_it_replicates() {
         for (answers, primary, expected) in [
             ("a0 r0", "a", Ok("a")),
             ("a0 r0 r0", "a", Ok("a")),

@@ -45,7 +45,7 @@ fn no_message_shows_a_password_that_is_a_parameter() {
 }
 
 #[test]
-fn a_damaged_url_is_refused_or_equals_itself_and_not_an_unrelated_url() {
+fn a_damaged_url_that_parses_equals_itself_and_differs_from_an_unrelated_url() {
     let other = Locator::new("redis://elsewhere.example:7001/9").unwrap();
     let mut urls: Vec<_> = URLS.iter().map(|(start, end)| format!("{start}a%2Fb@{end}")).collect();
     if cfg!(unix) {

@@ -137,7 +137,7 @@ fn jobs_spawned_from_a_next_loop_are_exclusive() {
 
 #[test]
 #[ignore = "long search"]
-fn a_spawning_loop_that_calls_finished_is_caught() {
+fn calling_finished_while_spawned_jobs_still_run_is_caught_as_two_owners() {
     for sharing in ["pairs", "partitions"] {
         let is_caught = (1..=100).any(|seed| {
             let run = simulate_spawning(seed, false, Variant::CallsFinished);

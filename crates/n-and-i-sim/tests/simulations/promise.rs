@@ -73,7 +73,7 @@ fn a_group_without_faults_owns_every_task_nearly_all_the_time() {
 }
 
 #[test]
-fn a_lost_reply_costs_a_group_with_pairs_nothing() {
+fn lost_replies_pause_no_work_in_a_group_with_pairs() {
     let scenario = Scenario::new(3, Faults::only(Fault::LostReply)).with_intervals(2000);
     for seed in support::seeds(4) {
         let outcome = scenario.clone().with_partitions(None).run(seed);
@@ -157,7 +157,7 @@ fn the_guarantees_hold_under_clock_steps_with_mixed_gaps_and_slow_messages() {
 }
 
 #[test]
-fn the_guarantees_hold_beside_foreign_workers_that_use_only_the_counters() {
+fn the_guarantees_hold_beside_third_party_workers_that_use_only_the_counters() {
     let mut faults = Faults::none().with(Fault::Crash, 0.05).with(Fault::LostReply, 0.02);
     faults.foreign = 2;
     holds_in(
@@ -196,7 +196,7 @@ fn the_guarantees_hold_if_the_clock_jumps_after_a_registration_during_a_join() {
 }
 
 #[test]
-fn the_guarantees_hold_if_data_is_lost_just_after_another_interval_was_refused() {
+fn the_guarantees_hold_if_data_is_lost_just_after_a_mismatched_worker_was_refused() {
     for workers in [1, 2, 4] {
         let faults = Faults::none().with(Fault::LostAfterRefusal, 0.3);
         let scenario =
@@ -206,7 +206,7 @@ fn the_guarantees_hold_if_data_is_lost_just_after_another_interval_was_refused()
 }
 
 #[test]
-fn round_trips_longer_than_the_gap_cost_availability_but_not_safety() {
+fn round_trips_too_slow_for_the_interval_cost_availability_but_not_safety() {
     // Two round trips must fit into the gap, here 3 ms. If they do not, less and less is owned, but
     // never twice.
     let mut served = Vec::new();

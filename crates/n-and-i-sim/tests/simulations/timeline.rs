@@ -63,7 +63,7 @@ fn moments(timeline: &Timeline) -> Vec<u64> {
 }
 
 #[test]
-fn spans_tile_the_life_of_each_worker() {
+fn the_spans_of_a_worker_cover_its_lifetime_without_gaps_or_overlaps() {
     for (group, seed) in groups() {
         let traced = group.clone().with_intervals(INTERVALS).allow_unsettled().trace(seed);
         let timeline = timeline(&group, seed);
@@ -210,7 +210,7 @@ fn the_timeline_lists_every_registration_and_fault_that_the_outcome_counts() {
 }
 
 #[test]
-fn boundaries_are_an_interval_apart_unless_the_clock_steps() {
+fn interval_boundaries_are_evenly_spaced_unless_the_server_clock_jumps() {
     let calm = timeline(&Scenario::new(3, Faults::none()), 1).boundaries;
     assert!(calm[0] < INTERVAL && calm.len() == 90, "{calm:?}");
     assert!(calm.windows(2).all(|two| two[1] - two[0] == INTERVAL));

@@ -63,7 +63,7 @@ fn workers_and_a_gateway_find_the_owners() {
 
 #[test]
 #[ignore = "long run in real time"]
-fn partitions_follow_load_drains_and_failures() {
+fn partitions_are_reassigned_on_uneven_load_drains_and_failures() {
     let registry = MemoryRegistry::new();
     n_and_i_test_support::check_placement(|_, config| discover(registry.clone(), config), || {});
 }

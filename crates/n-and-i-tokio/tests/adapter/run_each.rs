@@ -65,7 +65,7 @@ async fn a_thousand_partition_tasks_run_on_several_threads_and_end_with_the_loop
 
 /// Whatever the work borrows or owns.
 #[tokio::test]
-async fn a_loop_can_be_spawned_from_within_a_block() {
+async fn run_and_run_each_can_be_spawned_with_closures_that_capture_variables() {
     let (registry, running) = (MemoryRegistry::new(), Running::default());
     let shown: &'static str = "borrowed";
     let (owned, count) = (String::from("owned"), running.clone());

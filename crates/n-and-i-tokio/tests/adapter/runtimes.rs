@@ -45,7 +45,7 @@ fn discover_panics_without_a_time_driver() {
 }
 
 #[tokio::test]
-async fn a_worker_is_one_task() {
+async fn each_worker_spawns_exactly_one_tokio_task() {
     let registry = MemoryRegistry::new();
     let discover = |_| discover(registry.clone(), config()).unwrap();
     let mut workers: Vec<Peers> = (0..10).map(discover).collect();
@@ -114,7 +114,7 @@ fn peers_works_with_stream_combinators() {
 }
 
 #[test]
-fn a_signal_that_stops_the_worker_when_dropped_does_not_deadlock() {
+fn a_shutdown_future_that_calls_stop_when_dropped_does_not_deadlock() {
     struct StopsWhenDropped(Handle);
     impl Drop for StopsWhenDropped {
         fn drop(&mut self) {

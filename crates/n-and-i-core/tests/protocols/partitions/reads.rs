@@ -42,7 +42,7 @@ fn a_burst_of_incremental_view_reads_starves_no_renewal_and_subsides_soon() {
 }
 
 #[test]
-fn the_work_for_one_change_grows_in_proportion_to_the_group() {
+fn reads_after_replacing_one_worker_grow_linearly_with_the_group_size() {
     for workers in [40, 120] {
         let mut group = Group::settled(workers, Reads::Changes, REAL_COST, WarmUp::Together);
         group.replace(0..1);
@@ -62,7 +62,7 @@ fn a_slow_first_read_does_not_postpone_the_next_one() {
 }
 
 #[test]
-fn a_spell_of_latency_does_not_postpone_later_reads() {
+fn temporary_high_latency_does_not_postpone_later_view_reads() {
     // Among a hundred workers that start together, some have never timed a quick read.
     let groups =
         [(WORKERS, WarmUp::TwiceApart), (WORKERS, WarmUp::Together), (100, WarmUp::Together)];

@@ -128,7 +128,7 @@ fn a_group_whose_answers_are_all_slow_and_sometimes_late_keeps_working() {
 }
 
 #[test]
-fn a_rare_quick_answer_does_not_win_a_worker_its_partitions_back() {
+fn an_occasional_fast_answer_does_not_return_partitions_to_a_worker_on_a_slow_link() {
     for (percent, jitter) in [(0, 150), (0, 400), (20, 100)] {
         let mut world = group(1, true);
         world.set_link(1, Link { jitter: INTERVAL * jitter / 100, ..answers_take(percent) });
@@ -138,7 +138,7 @@ fn a_rare_quick_answer_does_not_win_a_worker_its_partitions_back() {
 }
 
 #[test]
-fn a_slow_survivor_takes_over_from_many_workers_that_probe() {
+fn a_worker_on_a_slow_link_takes_over_from_many_whose_answers_come_too_late() {
     for percent in [30, 48] {
         let mut world = group(1, true);
         (0..9).for_each(|_| world.start());
@@ -166,7 +166,7 @@ fn work_resumes_at_once_after_all_answers_were_late() {
 }
 
 #[test]
-fn slow_probes_do_not_use_up_the_grace_period_after_an_outage() {
+fn no_partition_moves_after_a_store_outage_even_if_all_links_are_slow() {
     for percent in [0, 20, 40, 48] {
         let mut world = group(1, true);
         world.moved = 0;
@@ -179,7 +179,7 @@ fn slow_probes_do_not_use_up_the_grace_period_after_an_outage() {
 
 /// A worker cannot tell whether the others have better links, so it holds back even if none has.
 #[test]
-fn a_flaky_link_costs_little_and_some_work_goes_on_if_all_links_are_flaky() {
+fn partitions_stay_mostly_served_with_one_flaky_link_and_partly_if_all_are_flaky() {
     let scattered = Link { jitter: INTERVAL * 14 / 10, ..Link::default() };
     let lossy = Link { lost_percent: 70, ..Link::default() };
     for link in [scattered, lossy] {

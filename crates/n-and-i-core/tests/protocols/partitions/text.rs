@@ -114,7 +114,7 @@ fn a_table_parse_error_names_its_cause() {
 
 /// The size matters, because every request reads and writes the whole text.
 #[test]
-fn the_text_of_a_large_group_is_short() {
+fn a_large_table_stored_as_text_takes_under_100_bytes_per_worker() {
     const WORKERS: usize = 2_000;
     let (mut table, terms) = (None, terms(65_536));
     let mut at = Duration::from_secs(1_800_000_000);

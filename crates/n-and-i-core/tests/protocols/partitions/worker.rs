@@ -279,7 +279,7 @@ fn a_hold_that_reaches_its_drain_deadline_is_reported_once() {
 }
 
 #[test]
-fn a_hold_that_ends_with_the_lease_is_no_drain_timeout() {
+fn no_drain_timeout_is_reported_for_a_hold_whose_lease_expired_first() {
     for is_stopped in [false, true] {
         let mut scene = Scene::with(1);
         let _hold = scene.hold(0, 1);
@@ -296,7 +296,7 @@ fn a_hold_that_ends_with_the_lease_is_no_drain_timeout() {
 }
 
 #[test]
-fn a_void_hold_stays_void_and_releases_nothing() {
+fn an_expired_hold_stays_invalid_under_a_new_lease_and_ending_it_releases_nothing() {
     let mut scene = Scene::with(1);
     let void = scene.hold(0, 1);
     let deadline = scene.workers[0].deadline(scene.now, &void);
@@ -409,7 +409,7 @@ fn a_lookup_times_out_and_ignores_its_late_reply() {
 }
 
 #[test]
-fn an_address_is_published_again_after_timeouts_that_leave_the_lease_alone() {
+fn a_worker_retries_publishing_its_address_after_timeouts() {
     let mut scene = Scene::with(1);
     scene.drops_views = true;
     scene.start(settings().with_address("b:80").unwrap());
@@ -519,7 +519,7 @@ fn an_answer_passed_with_a_stale_time_is_deferred_until_the_clock_advances() {
 }
 
 #[test]
-fn a_conflict_during_a_shutdown_ends_the_holds_with_the_lease() {
+fn a_config_mismatch_during_shutdown_stops_the_worker_and_invalidates_its_holds() {
     let mut scene = Scene::with(1);
     scene.run(INTERVAL / 8);
     let (now, hold) = (scene.now, scene.hold_all(0).remove(0));
@@ -547,7 +547,7 @@ fn a_timer_that_fires_early_is_set_again() {
 }
 
 #[test]
-fn the_last_worker_is_still_alone_when_the_store_has_deleted_its_group() {
+fn is_alone_stays_true_for_a_stopped_worker_after_the_store_deletes_its_group() {
     let mut scene = Scene::with(1);
     scene.workers[0].handle_leave(scene.now);
     scene.workers[0].refresh_owners(scene.now);

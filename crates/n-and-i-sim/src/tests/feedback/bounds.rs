@@ -21,7 +21,7 @@ fn with_broken(mut case: Case, count: usize) -> Case {
 
 #[test]
 #[ignore = "long search"]
-fn blips_that_recur_for_hours_cost_no_more_than_the_first() {
+fn recurring_brief_failures_lose_no_more_work_in_the_sixth_hour_than_in_the_first() {
     let length = START + 6 * HOUR;
     let mut case = Case { length, bottleneck: Bottleneck::Capacity(1.25), ..Case::new(3, 24) };
     for index in 0..3 {
@@ -68,7 +68,7 @@ fn the_last_healthy_worker_does_not_inherit_everything() {
 
 #[test]
 #[ignore = "long search"]
-fn a_worker_that_passes_its_probes_and_fails_at_its_share_relapses_ever_less_often() {
+fn a_worker_that_fails_only_under_its_full_share_is_rarely_given_that_share_again() {
     let repair = START + 3 * HOUR;
     let shrink = |limit| Event::Shrink { victim: Victim::Nth(0), limit };
     let case = Case { length: repair + 20 * MINUTE, ..Case::new(4, 64) };

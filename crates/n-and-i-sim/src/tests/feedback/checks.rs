@@ -176,7 +176,7 @@ fn balancing_is_never_much_worse_than_sharing_by_count() {
 
 #[test]
 #[ignore = "long search"]
-fn failover_keeps_its_bounds_while_faults_recur_for_hours() {
+fn every_worker_gets_work_again_after_hours_of_recurring_faults() {
     search(3, generate_recurring, |comparison| {
         comparison.check()?;
         comparison.check_return()

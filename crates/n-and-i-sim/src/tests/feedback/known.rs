@@ -34,7 +34,7 @@ const fn slowed(speed: f64, ramp: u64) -> Event {
 
 #[test]
 #[ignore = "long search"]
-fn a_singleton_survives_a_blip_beside_a_broken_replica() {
+fn a_singleton_stays_served_if_its_owner_fails_briefly_and_the_other_worker_is_broken() {
     for (lasts, least) in [(5, 99.7), (40, 98.0)] {
         let case = Case::new(2, 1).then(0, broken(Victim::Other(0), LASTING));
         expect_percent_served(case.then(1, broken(Victim::Busiest, lasts)), least);
@@ -50,7 +50,7 @@ fn added_workers_relieve_overloaded_ones() {
 
 #[test]
 #[ignore = "long search"]
-fn workers_that_know_their_limit_keep_serving_what_they_have_room_for() {
+fn workers_with_a_partition_limit_stay_within_it_and_keep_serving_after_crashes() {
     let case = Case { limit: 9, knows_limit: true, noise: 0.5, ..Case::new(4, 24) };
     let case = case.then(0, Event::Crash(Victim::Busiest)).then(5, Event::Crash(Victim::Busiest));
     let comparison = expect_percent_served(case.then(30 * MINUTE, Event::Add(2)), 86.0);
@@ -111,7 +111,7 @@ fn a_worker_that_was_always_slow_keeps_only_its_share() {
 
 #[test]
 #[ignore = "long search"]
-fn recording_time_moves_work_off_a_slow_worker_and_back() {
+fn reporting_load_as_time_spent_moves_work_off_a_slow_worker_until_it_recovers() {
     let event = Event::Slow { victim: Victim::Busiest, speed: 0.1, ramp: 0, lasts: HOUR };
     let unit = Unit::TimeSpent;
     let bottleneck = Bottleneck::Capacity(1.5);
@@ -123,7 +123,7 @@ fn recording_time_moves_work_off_a_slow_worker_and_back() {
 
 #[test]
 #[ignore = "long search"]
-fn failed_loads_stop_no_running_task() {
+fn a_failing_task_loader_stops_no_running_task() {
     for event in [Event::LoaderDown { lasts: HOUR }, Event::BadRow(7)] {
         for seed in 1..=3 {
             let case =
@@ -138,7 +138,7 @@ fn failed_loads_stop_no_running_task() {
 
 #[test]
 #[ignore = "long search"]
-fn a_singleton_that_fails_slowly_moves() {
+fn a_singleton_leaves_a_broken_worker_even_if_each_failure_takes_over_a_minute() {
     let case = Case { fails_after: 70, ..Case::new(2, 1) };
     expect_percent_served(case.then(0, broken(Victim::Busiest, LASTING)), 90.0);
 }
@@ -154,7 +154,7 @@ fn work_leaves_a_broken_worker_within_a_minute_and_returns() {
 
 #[test]
 #[ignore = "long search"]
-fn a_partition_that_crashes_its_program_leaves_half_of_the_work_served() {
+fn at_least_half_of_the_work_is_served_while_one_partition_keeps_crashing_its_owner() {
     for workers in [2, 4] {
         let case = Case { style: Style::Program, length: 4 * HOUR, ..Case::new(workers, 251) };
         expect_percent_served(case.then(0, Event::BadInput(0)), 50.0);

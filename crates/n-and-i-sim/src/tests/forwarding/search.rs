@@ -36,7 +36,7 @@ fn forwarded_requests_keep_the_guarantees() {
 
 #[test]
 #[ignore = "long search"]
-fn each_broken_network_is_caught() {
+fn each_injected_network_defect_causes_its_expected_violation() {
     for (defect, expected) in [
         (Defect::StripsRecipient, "wrong group"),
         (Defect::CallsResetRefused, "runs twice"),

@@ -166,7 +166,8 @@ mod tests {
     }
 
     #[test]
-    fn reads_may_miss_an_update_in_doubt_only_until_a_read_has_seen_it() -> Result<(), Violation> {
+    fn reads_may_miss_an_unacknowledged_update_only_until_a_read_has_seen_it()
+    -> Result<(), Violation> {
         let mut checker = with_updates(1);
         checker.store(vec![0])?;
         for log in [&[][..], &[0]] {
@@ -220,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_holds_only_updates_that_have_begun_and_each_once() -> Result<(), Violation> {
+    fn storing_an_update_twice_or_one_that_nobody_sent_is_a_violation() -> Result<(), Violation> {
         let mut checker = with_updates(2);
         let read = checker.begin_read();
         checker.store(vec![0])?;
@@ -232,7 +233,8 @@ mod tests {
     }
 
     #[test]
-    fn two_owners_excuse_a_stale_read_but_no_lost_write() -> Result<(), Violation> {
+    fn while_two_owners_overlap_a_stale_read_is_allowed_but_a_lost_write_is_not()
+    -> Result<(), Violation> {
         let mut checker = with_updates(2);
         checker.store(vec![0])?;
         checker.excuse_open_calls();

@@ -51,7 +51,7 @@ fn each_key_is_linearizable() {
 
 #[test]
 #[ignore = "long search"]
-fn each_broken_variant_is_caught() {
+fn each_injected_service_bug_causes_its_expected_violation() {
     for (defect, expected) in [
         (Defect::AcknowledgesBeforeSave, "not stored"),
         (Defect::NoVersionCheck, "lost write"),

@@ -83,7 +83,7 @@ fn a_busy_loop_fails() {
 }
 
 #[test]
-fn a_panic_becomes_a_failure_with_a_case() {
+fn a_panic_in_the_loop_is_reported_with_the_case_that_reproduces_it() {
     let failure =
         assert_caught(run(|_, _| panic!("oh no")), Problem::BrokenLoop, "panicked: oh no");
     assert!(failure.to_string().contains(".with_case(1, Faults::none())"));
@@ -113,7 +113,7 @@ fn a_loop_that_ignores_a_shutdown_fails() {
 }
 
 #[test]
-fn rare_jobs_pass_with_a_longer_work_timeout() {
+fn a_loop_that_rarely_runs_a_job_passes_only_with_a_longer_work_timeout() {
     let config = Config::partitioned("jobs", 1).unwrap();
     let run = |test: LoopTest| {
         test.with_cases(1).run(|host| {

@@ -248,7 +248,7 @@ fn ignoring_the_deadlines_is_caught() {
 }
 
 #[test]
-fn checking_after_the_write_is_caught() {
+fn checking_the_lease_only_after_the_write_is_caught() {
     assert_caught(with(Mistake::ChecksAfterWriting), Problem::TwoOwners, "before each write");
 }
 
@@ -268,12 +268,12 @@ fn a_short_write_that_ends_after_the_deadline_is_caught() {
 }
 
 #[test]
-fn finishing_by_the_latest_lease_is_caught() {
+fn checking_a_job_against_the_latest_lease_instead_of_its_own_is_caught() {
     assert_caught(with(Mistake::UsesLatestLease), Problem::TwoOwners, "not by the latest");
 }
 
 #[test]
-fn keeping_the_yielded_lease_is_caught() {
+fn caching_a_lease_instead_of_reading_it_from_the_machine_is_caught() {
     assert_caught(with(Mistake::KeepsYieldedLease), Problem::WorkNotDone, "Read `Machine::lease`");
 }
 
@@ -298,7 +298,7 @@ fn a_constant_token_is_caught() {
 }
 
 #[test]
-fn the_stage_as_token_is_caught_only_by_a_strict_test() {
+fn using_lease_stage_as_the_fencing_token_is_caught_only_by_a_strict_test() {
     assert_caught(
         with(Mistake::StageAsToken),
         Problem::TokenDoesNotRise,
@@ -318,11 +318,11 @@ fn a_constant_idempotency_key_is_caught() {
 }
 
 #[test]
-fn a_missing_release_is_caught() {
+fn leaving_without_a_release_is_caught() {
     assert_caught(with(Mistake::NoRelease), Problem::NoHandOff, "without a release");
 }
 
 #[test]
-fn a_missing_standby_is_caught() {
+fn joining_without_standing_by_is_caught() {
     assert_caught(with(Mistake::NoStandby), Problem::NoHandOff, "do not stand by");
 }

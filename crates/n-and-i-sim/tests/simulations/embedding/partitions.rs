@@ -266,12 +266,12 @@ fn never_asking_may_finish_is_caught() {
 }
 
 #[test]
-fn asking_after_the_write_is_caught() {
+fn calling_may_finish_only_after_the_write_is_caught() {
     assert_caught(with(Mistake::AsksAfterWriting), Problem::TwoOwners, "not after it");
 }
 
 #[test]
-fn working_until_revoke_is_caught() {
+fn waiting_for_revoke_and_ignoring_lease_expiry_is_caught() {
     assert_caught(with(Mistake::WorksUntilRevoke), Problem::TwoOwners, "an expiry emits none");
 }
 
@@ -286,7 +286,7 @@ fn dropping_the_hold_of_a_job_is_caught() {
 }
 
 #[test]
-fn dropping_the_hold_of_a_lookup_is_caught() {
+fn dropping_the_hold_returned_by_an_owner_lookup_is_caught() {
     assert_caught(with(Mistake::DropsLocalHold), Problem::SlowMove, "`Owner::Local(_)`");
 }
 
@@ -311,7 +311,7 @@ fn ignoring_ask_view_is_caught() {
 }
 
 #[test]
-fn ignoring_ask_view_is_caught_by_its_address_without_load_balancing() {
+fn ignoring_ask_view_without_load_balancing_is_caught_as_an_unpublished_address() {
     let config = config().without_load_balancing().with_address("127.0.0.1:8001").unwrap();
     let result = run(&LoopTest::partitions(&config), &config, Mistake::IgnoresAskView);
     assert_caught(result, Problem::NoAddress, "`Output::AskView`");
@@ -330,7 +330,7 @@ fn a_stale_clock_after_a_frozen_write_is_caught() {
 }
 
 #[test]
-fn work_that_never_wraps_up_is_caught() {
+fn keeping_a_hold_for_new_work_after_is_live_turns_false_is_caught() {
     let advice = "once `is_live` is false";
     let by_count = Config::partitioned("jobs", 6).unwrap();
     let result = run(&LoopTest::partitions(&by_count), &by_count, Mistake::NeverWrapsUp);
@@ -370,7 +370,7 @@ fn ending_the_hold_during_a_short_write_is_caught() {
 }
 
 #[test]
-fn taking_a_late_reply_for_the_latest_request_is_caught() {
+fn mistaking_a_late_reply_for_the_reply_to_the_latest_request_is_caught() {
     assert_caught(with(Mistake::TakesAnyReplyForTheLatest), Problem::TwoOwners, "request's number");
 }
 
@@ -385,7 +385,7 @@ fn a_constant_id_is_caught() {
 }
 
 #[test]
-fn a_failure_is_short_and_says_how_to_repeat_it() {
+fn a_failure_message_is_short_and_says_how_to_reproduce_the_failure() {
     let failure = with(Mistake::AsksAfterWriting).unwrap_err();
     let message = failure.to_string();
     assert!(message.lines().count() < 30, "{message}");
@@ -402,7 +402,7 @@ fn a_failure_is_short_and_says_how_to_repeat_it() {
 }
 
 #[test]
-fn faults_that_need_a_second_configuration_are_left_out() {
+fn a_loop_test_ignores_faults_that_need_differently_configured_workers() {
     let mut faults = Faults::only(Fault::OtherInterval);
     faults.foreign = 2;
     let outcome = |faults| {

@@ -5,7 +5,7 @@ use n_and_i_core::partitions::Diagnostic as LeaseEvent;
 use super::*;
 
 #[test]
-fn every_earlier_deadline_of_a_hold_counts_as_a_shortening() {
+fn the_shortenings_counter_changes_when_a_drain_or_stop_moves_a_deadline_earlier() {
     let short_drains = settings().with_drain_timeout(INTERVAL / 4);
     let revoke: fn(&mut Scene) = |scene| scene.drain(0);
     let stop: fn(&mut Scene) = |scene| scene.workers[0].handle_stop(scene.now);
@@ -24,7 +24,7 @@ fn every_earlier_deadline_of_a_hold_counts_as_a_shortening() {
 }
 
 #[test]
-fn a_release_counts_as_a_shortening_only_if_it_voids_a_hold() {
+fn a_release_changes_the_shortenings_counter_only_if_it_cuts_off_an_open_hold() {
     let mut scene = Scene::with(1);
     let mut holds = scene.hold_all(0);
     let overdue = holds.pop().unwrap();

@@ -22,7 +22,7 @@ impl Scene {
 }
 
 #[test]
-fn a_planning_job_that_was_taken_runs_only_where_the_caller_runs_it() {
+fn a_worker_shares_by_count_until_the_caller_runs_the_planning_job_it_took() {
     assert!(Summary::of(&Scene::with_balancing().view()).is_planned, "planned in place");
 
     let mut scene = Scene { takes_planning: true, ..Scene::default() };
@@ -38,7 +38,7 @@ fn a_planning_job_that_was_taken_runs_only_where_the_caller_runs_it() {
 }
 
 #[test]
-fn a_dated_answer_renews_the_lease_at_once() {
+fn handle_dated_answer_renews_the_lease_without_waiting_for_the_clock_to_advance() {
     let mut scene = Scene::with(1);
     let (request, answer) = scene.intercept_renewal();
     let due = scene.now;
@@ -47,7 +47,7 @@ fn a_dated_answer_renews_the_lease_at_once() {
 }
 
 #[test]
-fn a_drain_window_closes_with_the_holds_of_its_revocation() {
+fn a_drain_window_never_outlasts_the_drain_deadline_of_the_revoked_partitions() {
     let mut scene = Scene::with(1);
     let assignment = scene.workers[0].assignment().unwrap();
     let holds = scene.hold_all(0);
@@ -128,7 +128,7 @@ fn a_gateway_says_why_it_knows_no_owner_and_what_to_wait_for() {
 }
 
 #[test]
-fn task_counts_are_the_load_until_one_is_recorded() {
+fn task_counts_serve_as_the_load_until_record_load_is_called() {
     let mut scene = Scene::with_balancing();
     scene.workers[0].record_task_count(1, Some(TaskCount::Known(30)));
     scene.run(INTERVAL * 400);
@@ -141,7 +141,7 @@ fn task_counts_are_the_load_until_one_is_recorded() {
 }
 
 #[test]
-fn an_embedder_can_declare_that_its_loads_are_time() {
+fn declare_loads_as_time_marks_the_published_load_report_as_time() {
     let note = |is_time| {
         let mut scene = Scene::with_balancing();
         if is_time {

@@ -28,7 +28,7 @@ fn the_service_recovers_from_every_overload_trigger() {
 /// Shows that each trigger alone is strong enough to start an outage.
 #[test]
 #[ignore = "long search"]
-fn each_broken_variant_without_a_call_limit_is_caught() {
+fn each_overload_trigger_causes_an_outage_in_a_service_without_overload_protection() {
     for trigger in Trigger::ALL {
         let expected = match trigger {
             Trigger::LockedRow => "no service beside a locked row",
