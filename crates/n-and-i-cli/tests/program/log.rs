@@ -33,7 +33,7 @@ fn rust_log_sets_the_verbosity_and_an_invalid_value_is_reported() {
 }
 
 #[test]
-fn log_directives_for_the_program_do_not_silence_execs_warnings() {
+fn rust_log_directives_for_other_crates_do_not_silence_the_warnings_of_exec() {
     // Nothing listens on this port.
     let port = Port::claim();
     let url = format!("redis://127.0.0.1:{}", port.number());
@@ -46,7 +46,7 @@ fn log_directives_for_the_program_do_not_silence_execs_warnings() {
 }
 
 #[test]
-fn directives_for_the_program_do_not_add_to_the_log() {
+fn rust_log_directives_for_other_crates_add_no_log_lines() {
     // The demo runs in real time, so a busy machine can cause a warning such as `lease expired`.
     // That is logged without any directive too.
     let log = log(&[], "my_app=trace");

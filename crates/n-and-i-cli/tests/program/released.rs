@@ -129,7 +129,7 @@ fn a_script_reports_load_to_the_load_file() {
 
 /// The examples of `e2be5b0`, in Python and in Node.
 #[test]
-fn programs_on_a_socket_are_ready_and_keep_their_limits() {
+fn the_python_and_node_socket_examples_get_ready_and_respect_max_partitions() {
     let server = vacant_server_for("frozen");
     let directory = tempfile::tempdir().unwrap();
     let ready_file = directory.path().join("ready");

@@ -43,7 +43,7 @@ fn constant_skew_is_evened_out_and_then_nothing_moves() {
 }
 
 #[test]
-fn a_minute_is_scored_before_the_planner_sees_it() {
+fn each_minute_is_scored_with_a_plan_made_only_from_earlier_minutes() {
     for start in 15..20 {
         let result = replay(skewed(start)).unwrap();
         // The planner reacts to the second sample at the earliest.
@@ -105,7 +105,7 @@ fn warnings(file: &str) -> String {
 }
 
 #[test]
-fn totals_are_left_out_with_a_warning() {
+fn rows_and_columns_of_totals_are_ignored_with_a_warning() {
     let expected = replay("key,1,2\na,10,30\nb,5.3,1.3").unwrap();
     for (file, place) in [
         ("key,1,2\na,10,30\nb,5.3,1.3\nTotal,15.3,31.3", "the row \"Total\""),
@@ -121,7 +121,7 @@ fn totals_are_left_out_with_a_warning() {
 }
 
 #[test]
-fn a_key_that_only_resembles_a_total_stays() {
+fn a_row_that_only_resembles_a_total_is_kept_with_a_warning() {
     for (file, warning) in [
         ("key,1,2\na,9,1\nb,1,9\nacme,10,10", "\"acme\" is the sum of the others, but"),
         ("key,1,2\na,9,1\nb,1,9\nTotal,5,5", "\"Total\" is labeled as a total, but"),
@@ -143,7 +143,7 @@ fn with_keys(header: &str, keys: [&str; 3]) -> String {
 }
 
 #[test]
-fn a_row_per_minute_is_replayed_with_a_warning() {
+fn a_file_with_timestamps_in_the_key_column_is_replayed_with_a_warning() {
     for (heading, times) in [
         ("", ["09:00", "09:01", "09:02"]),
         ("", ["9:00 AM", "9:01 AM", "Average"]),
@@ -168,7 +168,7 @@ fn a_row_per_minute_is_replayed_with_a_warning() {
 }
 
 #[test]
-fn a_row_per_key_and_minute_is_replayed_with_a_warning() {
+fn a_file_that_repeats_each_key_for_every_minute_is_replayed_with_a_warning() {
     for [one, other] in [["acme", "globex"], ["17", "42"]] {
         let file = format!("key,minute,calls\n{one},1,50\n{other},1,7\n{one},2,90\n{other},2,3\n");
         assert_eq!(replay(&file).unwrap()["minutes"], 2);

@@ -77,7 +77,7 @@ fn lists_of_values_run_in_every_combination() {
 }
 
 #[test]
-fn combinations_are_generated_on_demand_up_to_a_limit() {
+fn combinations_of_settings_are_generated_lazily_and_over_a_billion_are_refused() {
     let list = |last: u32| (1..=last).map(|value| value.to_string()).collect::<Vec<_>>().join(",");
     let thousands = list(5_000);
     let many =
@@ -143,7 +143,7 @@ fn each_scenario_reports_the_cost_of_its_own_kinds_of_change() {
 }
 
 #[test]
-fn a_join_costs_little_with_partitions() {
+fn a_joining_worker_interrupts_far_less_work_with_partitions_than_with_pairs() {
     let planned = ["--scenario=join-and-leave", "--every=8", "--partitions=0,256"];
     let objects = objects(&planned);
     let [pairs, partitions] = [0, 1].map(|run| number(&objects[run], "lost_per_join"));
@@ -152,7 +152,7 @@ fn a_join_costs_little_with_partitions() {
 }
 
 #[test]
-fn a_rolling_restart_costs_less_the_rarer_it_is() {
+fn a_slower_rolling_restart_leaves_more_tasks_served() {
     let restart = ["--scenario", "rolling-restart", "--every", "2,4,16", "--workers", "10"];
     let (code, lines, _) = run(&[&["simulate", "--json"], &restart]);
     assert_eq!(code, Some(0));
@@ -161,7 +161,7 @@ fn a_rolling_restart_costs_less_the_rarer_it_is() {
 }
 
 #[test]
-fn a_group_that_does_not_settle_is_measured_to_the_end() {
+fn a_run_in_which_no_task_is_ever_served_still_prints_its_row_and_exits_with_0() {
     let (code, lines, errors) = run(&[SHORT, &["--faults", "none", "--delay", "1ms,4s"]]);
     assert_eq!((code, errors.as_str()), (Some(0), ""));
     let rows = lines[2..5].iter().map(|row| row.split_whitespace().collect::<Vec<_>>());

@@ -140,13 +140,13 @@ async fn each_fault_in_leases_is_found_by_its_check() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_false_claim_to_recognize_repeats_is_found() {
+async fn a_registry_that_claims_idempotency_but_drops_the_idempotency_key_is_caught() {
     let breaches = breaches(Fault::DropsKey).await;
     assert_eq!(found_by_pairs(&breaches), [Check::AskedAgain].into(), "{breaches}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn keeping_indices_is_a_breach_with_pairs_but_not_with_partitions() {
+async fn marking_indices_as_valid_for_the_previous_interval_fails_only_the_pairs_checks() {
     let breaches = breaches(Fault::KeepsIndices).await;
     assert_eq!(found_by_pairs(&breaches), [Check::Stamps, Check::Skipped].into(), "{breaches}");
     assert_eq!(found_by_partitions(&breaches), [].into(), "{breaches}");

@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wildcard_is_found_in_endpoints_and_urls() {
+    fn a_wildcard_host_is_recognized_in_socket_addresses_and_urls() {
         let wildcards = "0.0.0.0 0.0.0.0:80 :: [::] [::]:80 :::80 :8080 [0:0:0:0:0:0:0:0]:1 [::ffff:0.0.0.0]:80 \
             http://0.0.0.0 https://user:secret@[::]:443/a?b grpc://:50051 0.0.0.0:80/path";
         for address in wildcards.split(' ') {

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_streak_counts_slow_failures_but_not_rare_failures() {
+    fn failures_count_as_consecutive_only_if_at_most_six_minutes_apart() {
         for (seconds, count) in [(1, 5), (59, 5), (70, 4), (360, 4), (361, 1), (86_400, 1)] {
             let (streak, now) = after_runs_of(seconds);
             assert_eq!(streak.count(now), count, "{seconds}");
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn recovery_is_measured_against_the_last_failed_run() {
+    fn restarted_work_has_recovered_after_twice_its_last_failed_run_plus_a_minute() {
         let (streak, restart) = after_runs_of(70);
         let at = |seconds| restart.saturating_add(Duration::from_secs(seconds));
         assert_eq!(streak.onset(), Duration::from_secs(140));

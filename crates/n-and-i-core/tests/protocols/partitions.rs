@@ -70,7 +70,7 @@ fn no_partition_has_two_owners_if_the_registry_cannot_detect_data_loss() {
 }
 
 #[test]
-fn no_partition_has_two_owners_if_workers_start_on_different_terms() {
+fn no_partition_has_two_owners_if_workers_start_with_different_group_settings() {
     seeds(short_or_full(24, 60)).for_each(|seed| World::<Subject>::mix_terms(seed, 400));
 }
 

@@ -11,7 +11,7 @@ use super::{has_problems, look, report};
 use crate::child::Program;
 
 #[test]
-fn a_move_is_reported_as_waiting_and_then_as_guarding() {
+fn a_registry_migration_is_reported_as_waiting_until_the_old_group_expires() {
     for store in Store::both() {
         let url = store.url();
         let reaches = |phase| {
@@ -36,7 +36,7 @@ fn a_move_is_reported_as_waiting_and_then_as_guarding() {
 }
 
 #[test]
-fn a_guard_owns_no_task_and_a_refused_old_worker_is_a_finding() {
+fn after_a_migration_the_old_registry_shows_no_owner_and_reports_refused_workers() {
     let store = Store::Redis(RedisServer::start());
     let url = store.url();
     let interval = Duration::from_hours(1) + Duration::from_millis(1);

@@ -58,12 +58,12 @@ fn weights_limits_and_addresses_reach_the_report(url: &str) {
 }
 
 #[test]
-fn a_group_on_redis_settles_within_its_limits() {
+fn inspect_shows_weight_address_and_a_respected_max_partitions_on_redis() {
     weights_limits_and_addresses_reach_the_report(&RedisServer::start().url());
 }
 
 #[test]
-fn a_group_on_postgres_settles_within_its_limits() {
+fn inspect_shows_weight_address_and_a_respected_max_partitions_on_postgres() {
     weights_limits_and_addresses_reach_the_report(&Database::new().url());
 }
 

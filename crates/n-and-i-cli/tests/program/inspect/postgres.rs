@@ -117,7 +117,7 @@ fn a_server_that_refuses_to_tell_its_replay_position_is_inspected() {
 }
 
 #[test]
-fn damage_from_a_restore_is_named() {
+fn inspect_reports_duplicate_rows_and_schema_damage_after_a_database_restore() {
     let database = Database::new();
     let finds = |sql: &str, problems: &[&str]| {
         database.execute(sql);

@@ -68,7 +68,7 @@ fn a_replica_and_an_unsafe_min_replicas_to_write_are_findings() {
 }
 
 #[test]
-fn an_invalid_guard_key_is_a_finding() {
+fn a_redis_key_named_guard_with_invalid_contents_is_a_finding() {
     let server = RedisServer::start();
     let ahead = "counters 1 0000001000 c 1 a b 9000000000";
     for (words, problems) in [
@@ -109,7 +109,7 @@ fn an_unresponsive_server_is_a_finding() {
 
 #[test]
 #[ignore = "real fault scenario"]
-fn a_group_survives_a_failover_after_following_the_advice() {
+fn a_group_survives_a_failover_once_the_suggested_redis_settings_are_applied() {
     let [mut primary, first, second] = [(); 3].map(|()| {
         RedisServer::start_with(&[
             "--repl-diskless-sync-delay",

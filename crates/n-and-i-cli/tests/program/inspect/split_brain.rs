@@ -67,7 +67,7 @@ fn without_the_config_command_inspect_reports_the_lag_that_the_sentinels_allow()
 }
 
 #[test]
-fn the_report_says_that_replicas_were_not_checked() {
+fn the_report_on_a_primary_lists_the_settings_of_its_replicas_as_unchecked() {
     let (primary, replicas) = replicated::<2>(&["--min-replicas-to-write", "1"]);
     let seen = comes_to_find(&primary.url(), &[]);
     assert!(seen["unchecked"].to_string().contains("the replicas' settings"), "{seen}");
@@ -77,7 +77,7 @@ fn the_report_says_that_replicas_were_not_checked() {
 }
 
 #[test]
-fn findings_name_their_condition_and_the_providers_settings() {
+fn min_replicas_findings_say_when_the_risk_applies_and_mention_provider_settings() {
     let too_low = ["--min-replicas-to-write", "1"];
     let managed = ["--rename-command", "CONFIG", "\"\""];
     for (options, problem) in

@@ -75,7 +75,7 @@ async fn only_breach(fault: Fault, check: Check, sharing: &str) -> Breach {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transient_error_elsewhere_does_not_excuse_a_repeated_index() {
+async fn a_duplicate_index_is_reported_even_if_another_request_had_a_transient_error() {
     let breach = only_breach(Fault::RepeatsIndex, Check::Indices, "pairs").await;
     assert!(breach.answered.contains("index 2, "), "{breach}");
 }

@@ -97,6 +97,6 @@ async fn a_view_that_saves_the_table_without_the_lock_is_caught() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_may_refuse_requests_that_conflict_with_a_stream_of_notes() {
+async fn a_store_that_fails_requests_on_write_conflicts_passes_the_checks() {
     check(Writes::Conflicting).await.unwrap();
 }

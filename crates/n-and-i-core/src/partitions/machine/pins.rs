@@ -64,7 +64,7 @@ mod tests {
     use crate::worker_id::WorkerId;
 
     #[test]
-    fn pinned_partitions_are_revoked_only_to_fit_the_plan_within_the_limit() {
+    fn pinned_partitions_are_revoked_only_if_the_plan_would_exceed_max_partitions() {
         let now = Instant::ORIGIN;
         let terms = Terms { interval_millis: 5_000, partitions: 8 };
         let planned = PartitionSet::from_iter([0, 1, 7]);

@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_miss_is_not_answered_by_a_read_that_began_before_it() {
+    fn a_lookup_miss_waits_for_a_refresh_that_starts_after_the_miss() {
         let mut schedule = reading();
         let ticket = schedule.handle_miss();
         schedule.handle_view(at(0), ViewVersion::of(1), false);

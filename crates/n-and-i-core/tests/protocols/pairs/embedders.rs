@@ -17,7 +17,7 @@ fn stored_pair(worker: &mut Worker, mut stored: Option<Pair>) -> Option<Pair> {
 }
 
 #[test]
-fn a_stored_pair_is_cleared_while_the_group_changes() {
+fn a_caller_that_caches_its_pair_is_told_to_clear_it_during_a_rebalance() {
     let mut worker = Worker::settled();
     worker.register(counted(1, 4));
     assert_eq!(stored_pair(&mut worker, Some(pair(1, 3))), None);

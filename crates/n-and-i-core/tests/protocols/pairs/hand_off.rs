@@ -48,7 +48,7 @@ impl Worker {
 }
 
 #[test]
-fn a_worker_leaves_its_place_once_its_consumer_has_drained() {
+fn a_leaving_worker_hands_off_its_index_once_its_jobs_have_drained() {
     let mut worker = leaving_at(2_600, AWAITED);
     assert_eq!(worker.take_changes_in_words(), ["Stopped"]);
     assert_eq!((worker.machine.lease(), worker.machine.is_stopped()), (None, false));
@@ -66,7 +66,7 @@ fn a_worker_leaves_its_place_once_its_consumer_has_drained() {
 
 /// A stopped machine handles no deadline, so a loop that waited for one would spin.
 #[test]
-fn a_worker_that_has_left_its_place_has_no_deadline() {
+fn a_worker_requests_no_wake_up_after_it_has_handed_off_its_index() {
     let mut worker = leaving_at(2_600, AWAITED);
     assert!(worker.drained_at(2_700).is_some());
     assert_eq!(worker.machine.poll_timeout(), None);
@@ -82,7 +82,7 @@ fn a_stopped_worker_ignores_a_late_report_of_its_drain() {
 }
 
 #[test]
-fn a_leaving_worker_without_a_standby_works_until_its_next_registration_if_near() {
+fn without_a_standby_a_leaving_worker_keeps_working_until_an_imminent_registration() {
     assert_eq!(leaving_at(2_900, NOT_AWAITED).take_changes_in_words(), ["Stopped"], "it is far");
     assert_eq!(leaving_at(3_100, AWAITED).take_changes_in_words(), ["Stopped"], "it is awaited");
     let mut worker = leaving_at(3_100, NOT_AWAITED);
@@ -102,7 +102,7 @@ fn a_leaving_worker_without_a_standby_works_until_its_next_registration_if_near(
 }
 
 #[test]
-fn a_worker_without_an_announced_stop_drains_at_once_and_still_leaves_its_place() {
+fn with_announced_stop_off_a_worker_drains_at_once_and_still_hands_off_its_index() {
     let mut worker = Worker::settled();
     worker.machine = worker.machine.with_announced_stop(false);
     worker.input_at(3_100, Machine::handle_leave);
@@ -113,7 +113,7 @@ fn a_worker_without_an_announced_stop_drains_at_once_and_still_leaves_its_place(
 }
 
 #[test]
-fn a_worker_hands_off_no_place_while_its_registration_or_the_clock_is_in_doubt() {
+fn no_index_is_handed_off_after_a_clock_step_or_an_unconfirmed_registration() {
     let mut starting = Worker::start_at(400);
     starting.input_at(500, Machine::handle_leave);
     assert!(starting.machine.is_stopped(), "it owns nothing");
@@ -205,7 +205,7 @@ fn a_successor_that_does_not_know_the_clock_waits_like_a_newcomer() {
 
 /// The clock may have leapt ahead by as much as the round trip took.
 #[test]
-fn a_successor_whose_place_arrives_slowly_waits_like_a_newcomer() {
+fn a_successor_waits_like_a_new_worker_if_the_hand_off_reply_is_slow() {
     let (mut worker, attempt) = standby_from(2_500);
     let (_, attempt) = ask_in_vain(&mut worker, attempt, 2_510);
     worker.answer_at(2_700, attempt, place());
@@ -215,7 +215,7 @@ fn a_successor_whose_place_arrives_slowly_waits_like_a_newcomer() {
 }
 
 #[test]
-fn a_place_lasts_through_the_interval_after_its_last_registration() {
+fn a_handed_off_index_expires_after_the_interval_following_its_last_registration() {
     let take_place = |start| {
         let (mut worker, attempt) = standby_from(start);
         let (_, attempt) = ask_in_vain(&mut worker, attempt, start + 10);
@@ -257,7 +257,7 @@ fn a_successor_gets_a_greater_token_than_its_predecessor() {
 }
 
 #[test]
-fn a_worker_that_need_not_stand_by_registers() {
+fn a_standby_registers_normally_when_no_hand_off_can_be_expected() {
     let registers = |worker: &mut Worker| {
         worker.take().iter().any(|output| matches!(output, Output::Register { .. }))
     };
@@ -310,7 +310,7 @@ fn a_hung_registration_does_not_delay_a_shutdown() {
 }
 
 #[test]
-fn a_hung_announcement_delays_a_shutdown_by_a_quarter_of_an_interval() {
+fn a_hung_hand_off_request_delays_a_shutdown_by_a_quarter_of_an_interval() {
     let mut worker = Worker::settled();
     worker.input_at(2_600, Machine::handle_leave);
     worker.sleep_until(2_849);
@@ -320,7 +320,7 @@ fn a_hung_announcement_delays_a_shutdown_by_a_quarter_of_an_interval() {
 }
 
 #[test]
-fn a_registration_that_is_due_goes_before_the_announcement() {
+fn a_leaving_worker_sends_a_due_registration_before_its_hand_off_request() {
     let mut worker = Worker::settled();
     worker.input_at(3_500, Machine::handle_leave);
     worker.register(counted(1, 3).inward(5));
@@ -356,7 +356,7 @@ fn revoke_at(worker: &mut Worker, now: u64) {
 }
 
 #[test]
-fn the_drain_of_an_earlier_rebalance_gives_no_running_task_to_a_successor() {
+fn a_late_drain_report_for_a_rebalance_does_not_hand_off_tasks_that_still_run() {
     let mut leaver = rebalancing();
     let running = leaver.machine.lease().unwrap();
     revoke_at(&mut leaver, 3_600);
@@ -377,7 +377,7 @@ fn the_drain_of_an_earlier_rebalance_gives_no_running_task_to_a_successor() {
 }
 
 #[test]
-fn the_drain_of_an_earlier_expiry_gives_no_running_task_to_a_successor() {
+fn a_late_drain_report_for_an_expired_lease_does_not_hand_off_tasks_that_still_run() {
     // The server's clock lags, so the lease ends at 4,700 and the worker's index only at 4,740. The
     // reply that arrives in between grants a new lease, while the jobs of the old one still drain.
     let mut leaver = Worker::settled();
@@ -391,7 +391,7 @@ fn the_drain_of_an_earlier_expiry_gives_no_running_task_to_a_successor() {
 }
 
 #[test]
-fn a_worker_leaves_its_place_once_an_earlier_rebalance_has_drained() {
+fn a_leaving_worker_hands_off_its_index_once_an_earlier_rebalance_has_drained() {
     let mut reported = rebalancing();
     reported.input_at(3_550, Machine::handle_drained);
     revoke_at(&mut reported, 3_600);
@@ -407,7 +407,7 @@ fn a_worker_leaves_its_place_once_an_earlier_rebalance_has_drained() {
 /// A fourth worker has joined during the shutdown, so task 4 moves from 1 of 3 to 0 of 4. The
 /// leaving worker still renews a lease, but that lease no longer reserves the task.
 #[test]
-fn renewals_of_another_share_do_not_extend_the_drain_of_a_shutdown() {
+fn a_leaving_worker_must_finish_a_job_before_a_rebalance_gives_its_task_a_new_owner() {
     const TASK: u64 = 4;
     let mut next_owner = Worker::start_at(400);
     next_owner.register_all([counted(0, None), counted(0, 3), counted(0, 3)]);

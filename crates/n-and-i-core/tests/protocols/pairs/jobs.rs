@@ -24,7 +24,7 @@ fn leave(worker: &mut Worker, now: u64) {
 }
 
 #[test]
-fn the_token_is_the_start_of_the_stage_in_milliseconds() {
+fn the_fencing_token_is_the_start_in_milliseconds_of_the_leases_first_interval() {
     let mut worker = Worker::settled();
     worker.register(counted(1, 3));
     let token = i64::try_from(102 * INTERVAL).unwrap();
@@ -83,7 +83,7 @@ fn a_rebalance_ends_only_the_jobs_that_lose_a_task() {
 }
 
 #[test]
-fn a_blocked_job_stays_ended_when_its_task_comes_back() {
+fn an_old_job_is_not_revived_when_its_worker_loses_and_regains_the_task() {
     // The lease goes to another share and back, or it ends and is granted again.
     for away in [counted(1, 4), counted(1, None)] {
         let mut worker = Worker::settled();

@@ -74,7 +74,7 @@ fn a_pair_combines_the_held_index_with_the_final_count_of_the_same_interval() {
 
 /// The legacy protocol may have given the worker's earlier index to another worker.
 #[test]
-fn an_index_that_a_reply_marks_as_kept_replaces_the_held_index() {
+fn a_worker_adopts_the_index_from_a_reply_with_is_kept_set() {
     let mut worker = Worker::start_at(400);
     worker.register(counted(1, None));
     worker.await_request();

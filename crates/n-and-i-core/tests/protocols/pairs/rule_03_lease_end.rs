@@ -16,7 +16,7 @@ use super::support::{Counted, GAP, INTERVAL, Worker, at, counted, millis};
 /// Each request is sent at 2,500, which is phase 500 of interval 102. The next interval starts at
 /// 3,000.
 #[test]
-fn a_lease_ends_a_gap_after_the_next_slot_counted_from_the_request() {
+fn a_lease_is_timed_from_its_request_and_ends_one_gap_after_the_next_renewal_is_due() {
     let cases = [
         ("at once", counted(1, 3), 2_500 + (500 + 500) + GAP),
         // The lease is timed from when the request was sent, although the server counted it later.
@@ -74,7 +74,7 @@ fn capped() -> Worker {
 }
 
 #[test]
-fn a_reply_before_the_slot_deadline_restores_a_capped_lease_that_has_ended() {
+fn a_timely_reply_restores_a_lease_that_just_expired_at_its_maximum_length() {
     // The next request is sent at 3,540.
     let cases: [(&str, Counted, &[&str]); 4] = [
         ("in time", counted(1, 3).inward(159), &[]),
@@ -101,7 +101,7 @@ fn a_reply_before_the_slot_deadline_restores_a_capped_lease_that_has_ended() {
 /// The reason for the expiry must not depend on when the machine is woken. Otherwise a stalled
 /// process would report another reason than one that wakes on time.
 #[test]
-fn a_capped_lease_ends_for_the_same_reason_however_late_the_machine_wakes() {
+fn the_reason_reported_for_the_end_of_a_lease_does_not_depend_on_a_late_wake_up() {
     // The lease ends at 3,700. The next turn is after that (3,750), at that moment, or before it
     // (3,540), depending on the case.
     let joined = |index| {

@@ -48,7 +48,7 @@ fn a_success_restarts_the_back_off() {
 }
 
 #[test]
-fn a_member_retries_twice_before_the_back_off() {
+fn a_lease_holder_retries_a_failed_registration_twice_quickly_before_backing_off() {
     for failure in [Failure::NotExecuted, Failure::Repeatable] {
         let mut worker = Worker::settled();
         // A success restores the quick retries.
@@ -74,7 +74,7 @@ fn slow_failures_do_not_delay_the_last_retry_that_can_renew_the_lease() {
 }
 
 #[test]
-fn a_repeat_has_its_own_deadline_and_renews_the_lease_as_the_first_copy_would_have() {
+fn an_idempotent_retry_has_its_own_deadline_and_renews_the_lease_as_usual() {
     let mut worker = Worker::settled();
     let first = worker.await_request();
     worker.fail_after(10, Failure::Repeatable);
@@ -89,7 +89,7 @@ fn a_repeat_has_its_own_deadline_and_renews_the_lease_as_the_first_copy_would_ha
 }
 
 #[test]
-fn a_repeat_that_is_counted_in_the_next_interval_gives_no_pair() {
+fn a_retry_that_reaches_the_registry_in_the_next_interval_gives_no_lease() {
     let mut worker = Worker::settled();
     worker.fail_after(10, Failure::Repeatable);
     worker.register(counted(1, 3).outward(500));
@@ -97,7 +97,7 @@ fn a_repeat_that_is_counted_in_the_next_interval_gives_no_pair() {
 }
 
 #[test]
-fn a_leaving_worker_keeps_its_place_if_the_repeat_succeeds() {
+fn a_leaving_worker_still_starts_its_hand_off_after_a_successful_retry() {
     let mut worker = Worker::settled();
     worker.await_request();
     worker.input_at(3_500, Machine::handle_leave);

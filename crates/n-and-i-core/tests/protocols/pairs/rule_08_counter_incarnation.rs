@@ -4,7 +4,7 @@
 use super::support::{Counted, Worker, counted, implied, pair};
 
 #[test]
-fn an_index_gives_a_pair_only_if_its_counter_still_has_the_same_stamp() {
+fn an_index_is_used_only_if_its_counter_has_not_been_lost_or_recreated() {
     let held = counted(1, None).stamp(7);
     let cases = [
         ("the same", counted(1, 3).previous_stamp(7), true),

@@ -104,7 +104,7 @@ fn a_second_clock_step_restarts_the_wait_of_two_intervals() {
 }
 
 #[test]
-fn a_clock_step_is_detected_from_a_refusal() {
+fn a_clock_step_is_detected_from_the_server_time_in_a_too_late_error() {
     let mut worker = Worker::settled();
     worker.step_server(5_000);
     worker.await_request();

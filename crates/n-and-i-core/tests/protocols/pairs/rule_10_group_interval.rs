@@ -50,7 +50,7 @@ fn the_wait_after_a_refusal_does_not_recur_at_later_renewals() {
 }
 
 #[test]
-fn a_refused_owner_loses_its_lease_at_its_next_successful_registration() {
+fn after_an_interval_mismatch_the_next_successful_registration_ends_the_lease() {
     let mut worker = Worker::settled();
     worker.fail_after(1, mismatch(2_000));
     assert_eq!(worker.take_changes_in_words(), [""; 0]);

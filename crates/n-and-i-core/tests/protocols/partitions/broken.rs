@@ -63,7 +63,7 @@ fn omitting_any_safety_rule_causes_a_violation() {
 }
 
 #[test]
-fn omitting_the_second_answer_gives_two_owners_if_data_loss_is_undetected() {
+fn using_unconfirmed_grants_gives_two_owners_if_data_loss_is_undetected() {
     let detects_data_loss = false;
     assert!(causes(Broken::SecondAnswer, Violation::TwoOwners, detects_data_loss));
 }
@@ -115,7 +115,7 @@ fn a_standby_takes_over_the_share_of_a_leaving_worker() {
 
 /// A worker with another partition count waits until the old group's leases have expired.
 #[test]
-fn a_worker_on_other_terms_is_refused() {
+fn a_worker_with_another_partition_count_is_refused_to_prevent_two_owners() {
     let meet = |broken| {
         let mut world: World = World::settled(Size { workers: 3, partitions: 12 });
         world.broken = broken;

@@ -62,7 +62,7 @@ fn survivors_take_over_after_the_worker_whose_clock_is_ahead_departs() {
 }
 
 #[test]
-fn an_outage_evicts_nobody_while_all_clocks_are_behind_the_table() {
+fn an_outage_evicts_nobody_if_all_worker_clocks_are_behind_the_stored_time() {
     let mut world = World::<Clockless<3_600>>::settled(Size { workers: 3, partitions: 12 });
     world.leave(2);
     world.run(INTERVAL * 4);

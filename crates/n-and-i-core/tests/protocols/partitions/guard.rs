@@ -60,7 +60,7 @@ impl Scene {
 }
 
 #[test]
-fn a_registration_passes_only_while_the_old_group_cannot_own() {
+fn during_a_migration_a_worker_may_register_only_while_the_old_group_is_inactive() {
     let mut scene = Scene::new();
     for _ in 0..20 {
         scene.renew_old_worker();
@@ -80,7 +80,7 @@ fn a_registration_passes_only_while_the_old_group_cannot_own() {
 }
 
 #[test]
-fn a_waiting_worker_never_learns_of_its_assignment() {
+fn a_migrating_worker_is_not_told_its_partitions_while_the_old_group_runs() {
     let mut scene = Scene::new();
     let at = ServerTime::from_micros(1);
     let mut request = Request::new(WORKER, Says::Stays);
@@ -96,7 +96,7 @@ fn a_waiting_worker_never_learns_of_its_assignment() {
 }
 
 #[test]
-fn a_request_on_other_terms_fails() {
+fn during_a_migration_a_request_with_another_partition_count_fails() {
     let mut request = Request::new(WORKER, Says::Stays);
     request.terms = Some(terms(5));
     assert_eq!(Scene::new().run(&mut Check::lease(request)), Step::Fail(Blocked::OtherTerms));

@@ -69,7 +69,7 @@ fn only_the_partitions_that_have_drained_are_released() {
 }
 
 #[test]
-fn an_answer_from_before_a_release_does_not_put_the_partition_back_to_work() {
+fn a_stale_reply_does_not_reactivate_a_released_partition() {
     let (mut scene, mut owner, mut newcomer) = in_a_rebalance();
     // After data loss, the answer to the claim lists all four partitions again.
     scene.table = None;
@@ -100,7 +100,7 @@ fn an_owner_gets_its_partitions_back_if_the_newcomer_leaves_during_the_drain() {
 }
 
 #[test]
-fn an_expired_lease_leaves_no_partition_behind() {
+fn a_worker_whose_lease_expires_during_a_rebalance_drops_its_draining_partitions() {
     let (mut scene, mut owner, mut newcomer) = in_a_rebalance();
     scene.renew_until_owner(&mut newcomer);
     scene.renew_for(INTERVAL, &mut [&mut newcomer]);
@@ -135,7 +135,7 @@ fn a_worker_uses_only_the_partitions_in_its_record() {
 }
 
 #[test]
-fn a_grant_that_has_vanished_is_not_confirmed() {
+fn a_worker_does_not_use_a_grant_that_is_missing_from_the_next_reply() {
     let mut scene = Scene::with_free_partitions(None);
     let mut successor = scene.start(2, terms(4), Duration::ZERO);
     scene.wait(INTERVAL / 4);
@@ -151,7 +151,7 @@ fn a_grant_that_has_vanished_is_not_confirmed() {
 }
 
 #[test]
-fn a_lost_grant_is_not_confirmed_in_the_next_era() {
+fn a_worker_does_not_use_an_unconfirmed_grant_from_before_data_loss() {
     // The server hides its identity, so the grant awaits confirmation.
     let mut scene = Scene::with_free_partitions(None);
     let mut grantee = scene.start(2, terms(4), Duration::ZERO);

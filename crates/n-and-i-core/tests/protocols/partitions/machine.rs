@@ -30,7 +30,7 @@ fn a_stopped_standby_is_not_promoted() {
 }
 
 #[test]
-fn a_displaced_worker_stops_before_a_faster_group_can_own() {
+fn after_data_loss_an_old_owner_stops_before_a_group_with_a_shorter_interval_starts() {
     let (mut scene, mut owner) = Scene::with_owner();
     scene.table = None;
     scene.start(2, Terms::new(INTERVAL / 5, 4).unwrap(), Duration::ZERO);
@@ -41,7 +41,7 @@ fn a_displaced_worker_stops_before_a_faster_group_can_own() {
 }
 
 #[test]
-fn a_claim_that_outlives_its_lease_gets_a_fresh_token() {
+fn partitions_reclaimed_after_the_lease_has_expired_get_a_greater_fencing_token() {
     let (mut scene, mut owner) = Scene::with_owner();
     let token = owner.lease().unwrap().token;
     scene.table = None;
@@ -57,7 +57,7 @@ fn a_claim_that_outlives_its_lease_gets_a_fresh_token() {
 }
 
 #[test]
-fn a_machine_on_other_terms_than_its_registry_is_refused() {
+fn a_worker_with_another_interval_than_its_group_is_refused() {
     let (mut scene, owner) = Scene::with_owner();
     let (own, group) = (Terms::new(10 * INTERVAL, 4).unwrap(), owner.terms());
     let mut stranger = Machine::new(WorkerId::from_u128(2), own, scene.now, INTERVAL, INTERVAL);

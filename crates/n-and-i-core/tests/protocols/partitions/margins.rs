@@ -94,7 +94,7 @@ fn an_eviction_waits_for_an_owner_with_a_slow_clock() {
 }
 
 #[test]
-fn a_new_era_waits_for_an_owner_with_a_slow_clock() {
+fn after_data_loss_a_new_owner_waits_for_an_old_owner_with_a_slow_clock() {
     let (mut scene, mut owner) = Scene::with_owner();
     let work_ends = cut_off(&mut scene, &mut owner);
     scene.table = None;
@@ -123,7 +123,7 @@ fn every_renewal_of_the_old_group_restarts_the_wait_for_a_takeover() {
 }
 
 #[test]
-fn a_refusal_by_a_shorter_interval_does_not_shorten_the_wait_for_an_eviction() {
+fn a_worker_once_refused_by_a_shorter_interval_group_still_waits_out_a_full_lease() {
     let mut scene = Scene::new(Some(1));
     scene.start_owner(1, with_interval(1));
     let mut rival = scene.start(2, with_interval(5), Duration::ZERO);
@@ -133,7 +133,7 @@ fn a_refusal_by_a_shorter_interval_does_not_shorten_the_wait_for_an_eviction() {
 }
 
 #[test]
-fn a_refused_worker_waits_for_the_longer_leases_even_if_their_table_is_lost() {
+fn a_worker_with_a_shorter_interval_waits_out_longer_leases_even_after_data_loss() {
     let (mut scene, mut owner) = Scene::with_owner();
     let mut rival = scene.start(2, with_interval(1), Duration::ZERO);
     let work_ends = cut_off(&mut scene, &mut owner);
@@ -142,7 +142,7 @@ fn a_refused_worker_waits_for_the_longer_leases_even_if_their_table_is_lost() {
 }
 
 #[test]
-fn a_watermark_counts_only_in_its_own_era() {
+fn an_expiry_watermark_from_before_data_loss_does_not_shorten_the_wait_for_a_lease() {
     // The old era has had few answers, so the new one soon gives out the same numbers again.
     let mut scene = Scene::new(Some(1));
     let mut owner = scene.start(1, terms(4), Duration::ZERO);
@@ -186,7 +186,7 @@ fn a_renewal_counts_only_once_a_failover_can_no_longer_lose_it() {
 }
 
 #[test]
-fn an_answer_of_a_new_era_does_not_confirm_a_renewal_that_was_lost() {
+fn a_reply_after_a_failover_does_not_confirm_a_renewal_that_the_failover_lost() {
     let mut scene = Scene::new(None);
     let mut owner = scene.start_owner(1, terms(4));
     let mut rival = scene.start(2, terms(4), Duration::ZERO);

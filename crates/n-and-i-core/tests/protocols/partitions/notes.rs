@@ -56,7 +56,7 @@ fn a_note_is_one_bounded_line() {
 }
 
 #[test]
-fn notes_survive_as_text() {
+fn notes_round_trip_through_display_and_parse() {
     for stored in [Stored::default(), Stored::with_note(""), Stored::with_note(" a  ü ")] {
         assert_eq!(stored.notes.to_string().parse(), Ok(stored.notes));
     }
@@ -88,7 +88,7 @@ fn a_worker_learns_that_its_note_is_gone_after_a_rejoin_or_data_loss() {
 }
 
 #[test]
-fn a_note_after_a_rollback_does_not_repeat_the_version() {
+fn a_note_published_after_a_rollback_does_not_reuse_a_view_version() {
     let mut stored = Stored::default();
     stored.send_at_micros(Says::Stays, 1);
     let mut restored = stored.clone();

@@ -97,7 +97,7 @@ fn many_small_groups_do_not_overwhelm_a_registry_that_can_just_keep_up() {
 }
 
 #[test]
-fn probes_let_a_slow_registry_catch_up_after_data_loss() {
+fn workers_regain_every_partition_from_a_slow_registry_after_data_loss() {
     for ticks in [9, 10] {
         let mut fleet = Fleet { cancels: false, ..Fleet::new(10, 3) };
         (0..2_500).for_each(|_| fleet.serve(1));

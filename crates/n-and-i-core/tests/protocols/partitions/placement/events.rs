@@ -49,13 +49,13 @@ fn compare(name: &str, event: impl Fn(&mut Group, u32)) -> f64 {
 }
 
 #[test]
-fn scaling_loses_little_more_work_with_a_plan_than_by_count() {
+fn scaling_interrupts_barely_more_work_with_load_balancing_than_without() {
     assert!(compare("added", Group::start) < 30.0);
     assert!(compare("removed", |group, _| group.stop()) < 35.0);
 }
 
 #[test]
-fn a_crash_loses_little_more_work_with_a_plan_than_by_count() {
+fn a_crash_interrupts_barely_more_work_with_load_balancing_than_without() {
     assert!(compare("crashed", |group, _| drop(group.workers.remove(0))) < 35.0);
 }
 
@@ -65,7 +65,7 @@ fn a_rolling_update_moves_each_partition_once() {
 }
 
 #[test]
-fn a_vacancy_keeps_its_share_for_the_successor() {
+fn the_partitions_of_a_stopped_worker_are_kept_for_its_replacement() {
     let moves = compare("all replaced, old first", |group, weight| {
         for _ in 0..10 {
             group.stop();
@@ -81,7 +81,7 @@ fn a_vacancy_keeps_its_share_for_the_successor() {
 /// published a note or has a part in the plan. The others must not take it for a worker without
 /// load balancing.
 #[test]
-fn a_successor_that_races_a_planner_does_not_make_the_group_look_mixed() {
+fn a_replacement_worker_that_joins_during_planning_does_not_disable_load_balancing() {
     for ticks in 0..100 {
         let weight = 1;
         let variant = 0;
@@ -108,7 +108,7 @@ fn a_restart_of_the_store_moves_nothing() {
 }
 
 #[test]
-fn a_restart_of_the_store_just_after_the_reports_moves_nothing() {
+fn a_store_restart_just_after_the_load_reports_moves_no_partition() {
     for step in 0..40 {
         let seconds = 56.0 + 0.2 * f64::from(step);
         let mut group = Group::new(vec![1.0; 24]).settle_seconds(&[2, 1], seconds);
@@ -205,7 +205,7 @@ fn a_resumed_worker_reports_only_the_partitions_that_it_gets() {
 /// As long as no plan has dropped the draining worker, its part of the plan stays valid, so no new
 /// plan is written.
 #[test]
-fn resuming_at_any_moment_of_a_drain_keeps_the_plan() {
+fn resuming_a_worker_at_any_moment_of_its_drain_keeps_load_balancing_on() {
     let settled = Group::new(vec![1.0; 60]).settle_seconds(&[2, 2, 1, 1], 100.0);
     for drained in [1, 4] {
         for ticks in 0..100 {
@@ -230,7 +230,7 @@ fn resuming_at_any_moment_of_a_drain_keeps_the_plan() {
 }
 
 #[test]
-fn resuming_after_a_long_drain_keeps_the_plan() {
+fn resuming_a_worker_after_a_long_drain_keeps_load_balancing_on() {
     let mut group = Group::new(vec![1.0; 60]).settle_seconds(&[2, 2, 1, 1], 100.0);
     for _ in 0..3 {
         group.workers[0].machine.handle_drain(group.now);
@@ -279,7 +279,7 @@ fn a_large_rolling_update_reads_the_view_rarely() {
 }
 
 #[test]
-fn the_largest_group_is_planned_and_a_larger_one_says_why_not() {
+fn a_group_one_partition_too_large_for_load_balancing_reports_the_reason() {
     for (extra, reason) in [(0, None), (1, Some(ByCount::TooLarge))] {
         let loads = vec![1.0; MAX_PARTITIONS as usize + extra];
         let summary = Group::new(loads).settle_seconds(&[1; 2], 70.0).summary();

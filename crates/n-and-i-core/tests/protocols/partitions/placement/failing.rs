@@ -57,7 +57,7 @@ fn a_broken_worker_is_probed_ever_less_often_and_gets_work_in_steps_once_it_reco
 }
 
 #[test]
-fn a_worker_that_is_left_with_a_bad_partition_gets_its_share_back() {
+fn a_recovered_worker_regains_its_share_despite_a_partition_that_fails_everywhere() {
     let mut group = three_sharing(24);
     let bad = group.workers[0].owned.highest(1);
     group.workers.iter_mut().for_each(|worker| worker.broken = bad.clone());
@@ -144,7 +144,7 @@ fn a_partition_that_fails_everywhere_moves_with_backoff_and_returns_to_its_owner
 }
 
 #[test]
-fn a_singleton_needs_no_plan_until_it_fails_and_then_moves_for_good() {
+fn a_single_partition_stays_put_until_it_fails_and_then_moves_exactly_once() {
     let mut group = three_sharing(1);
     group.run_seconds(200.0);
     assert_eq!(group.tally.view_requests, 0);
@@ -160,7 +160,7 @@ fn a_singleton_needs_no_plan_until_it_fails_and_then_moves_for_good() {
 }
 
 #[test]
-fn a_group_that_shares_by_count_only_reports_failures() {
+fn without_load_balancing_failing_partitions_are_reported_but_not_moved() {
     let mut group = three_with_weight(12, BY_COUNT);
     group.workers[0].broken = PartitionSet::all(12);
     group.run_seconds(100.0);
@@ -176,7 +176,7 @@ fn a_group_that_shares_by_count_only_reports_failures() {
 }
 
 #[test]
-fn a_second_broken_worker_does_not_end_the_probation_of_the_first() {
+fn a_broken_worker_does_not_get_its_work_back_when_a_second_worker_breaks() {
     let mut group = three_sharing(1_024);
     for broken in 0..2 {
         group.workers[broken].broken = PartitionSet::all(1_024);
@@ -192,7 +192,7 @@ fn a_second_broken_worker_does_not_end_the_probation_of_the_first() {
 }
 
 #[test]
-fn a_replaced_standby_is_tried_at_once() {
+fn a_partition_that_failed_on_every_worker_moves_to_a_new_worker_within_a_minute() {
     let mut group = Group::new(vec![1.0]).settle_seconds(&[1; 2], 50.0);
     group.workers.iter_mut().for_each(|worker| worker.broken = PartitionSet::all(1));
     group.run_seconds(1_500.0);
@@ -214,7 +214,7 @@ fn a_shared_outage_moves_nothing_if_more_partitions_fail_than_a_note_lists() {
 }
 
 #[test]
-fn work_does_not_return_to_a_broken_worker_that_is_too_big_to_be_probed() {
+fn a_broken_worker_gets_no_work_back_while_the_only_healthy_worker_is_full() {
     let mut group = Group::new(vec![1.0; 24]).settle_seconds(&[3, 1], 100.0);
     group.workers[0].broken = PartitionSet::all(24);
     group.run_seconds(60.0);
@@ -229,7 +229,7 @@ fn work_does_not_return_to_a_broken_worker_that_is_too_big_to_be_probed() {
 }
 
 #[test]
-fn a_broken_worker_gets_no_work_from_a_target_that_leaves_during_its_trial() {
+fn a_partition_does_not_return_to_a_broken_worker_when_its_new_owner_leaves() {
     for is_graceful in [true, false] {
         let mut group = Group::new(vec![1.0; 48]).settle_seconds(&[1; 4], 100.0);
         group.workers[0].broken = PartitionSet::all(48);

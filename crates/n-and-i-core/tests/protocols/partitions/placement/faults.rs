@@ -51,7 +51,7 @@ fn a_damaged_note_is_replaced_without_a_move() {
 }
 
 #[test]
-fn another_worker_takes_the_turn_of_a_planner_that_dies() {
+fn another_worker_writes_the_plan_if_the_planning_worker_dies() {
     let mut group = four();
     group.workers[0].machine.handle_drain(group.now);
     let planner = (0..100).find_map(|_| {
@@ -109,7 +109,7 @@ fn disturb(group: &mut Group, random: &mut Random) {
 }
 
 #[test]
-fn random_events_neither_end_the_plan_nor_leave_a_partition_unowned() {
+fn random_events_neither_disable_load_balancing_nor_leave_a_partition_unowned() {
     for seed in seeds(25) {
         let random = &mut Random(seed);
         let mut group =
@@ -134,7 +134,7 @@ fn random_events_neither_end_the_plan_nor_leave_a_partition_unowned() {
 /// The departure leaves a vacancy, for which the plan may keep the drained worker's old part. A
 /// load report during the drain then replaces the note that acknowledged that part.
 #[test]
-fn a_short_drain_beside_a_departure_does_not_end_the_plan() {
+fn a_short_drain_just_after_another_worker_leaves_keeps_load_balancing_on() {
     // The first load reports are due about three seconds after this.
     let settled = [3, 4, 5].map(|workers| {
         let loads = (0..24).map(|partition| f64::from(1 + partition % 5)).collect();

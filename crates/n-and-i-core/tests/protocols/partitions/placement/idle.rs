@@ -41,7 +41,7 @@ fn adding_workers_of_another_weight_moves_few_idle_partitions() {
 }
 
 #[test]
-fn workers_with_a_limit_still_get_busy_partitions() {
+fn new_workers_with_max_partitions_get_busy_partitions_and_not_only_idle_ones() {
     let mut group = ten_workers(1);
     group.limit = NonZeroU32::new(12);
     add_five_workers(&mut group, 1);

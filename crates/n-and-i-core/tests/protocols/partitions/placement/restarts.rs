@@ -61,7 +61,7 @@ impl Run {
 }
 
 #[test]
-fn a_singleton_returns_within_five_minutes_from_a_standby_that_fails_by_timeout() {
+fn a_partition_that_times_out_on_a_standby_returns_to_its_recovered_worker_in_minutes() {
     for (timeout, outage) in [(5, 600), (10, 600), (10, 1_800), (30, 6_000)] {
         let mut group = Group::new(vec![1.0]).settle_seconds(&[1; 2], 50.0);
         let mut work = Work::default();

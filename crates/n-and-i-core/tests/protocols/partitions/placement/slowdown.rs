@@ -61,7 +61,7 @@ fn a_slow_majority_gets_no_work_of_the_healthy_worker() {
 
 /// The baselines have their full memory of three hours here.
 #[test]
-fn a_change_of_all_demand_is_no_slowdown() {
+fn a_load_change_on_all_workers_is_not_reported_as_a_slowdown() {
     let mut group = Group::new(vec![1.0; 48]);
     // A long interval makes the hours cheap to simulate. Loads are still reported once a minute.
     group.interval = Duration::from_secs(30);
@@ -74,7 +74,7 @@ fn a_change_of_all_demand_is_no_slowdown() {
 }
 
 #[test]
-fn a_change_of_all_demand_is_no_slowdown_in_a_young_group() {
+fn a_load_change_on_all_workers_of_a_new_group_is_not_reported_as_a_slowdown() {
     for gap in short_or_full(vec![13.0], vec![13.0, 23.0, 7.0, 0.0]) {
         let mut group = staggered(gap);
         for load in [0.1, 5.0, 0.0, 1.0] {
@@ -86,7 +86,7 @@ fn a_change_of_all_demand_is_no_slowdown_in_a_young_group() {
 }
 
 #[test]
-fn a_young_group_that_finishes_a_backlog_stays_even() {
+fn a_new_group_stays_balanced_when_its_load_drops_after_a_backlog() {
     for gap in short_or_full(vec![13.0], vec![13.0, 23.0, 7.0, 0.0]) {
         let mut group = staggered(gap);
         // The backlog was worked off at twenty times the rate at which new work arrives.
@@ -203,7 +203,7 @@ fn a_worker_that_hangs_from_its_start_is_soon_limited_to_its_share_by_count() {
 }
 
 #[test]
-fn periodic_jobs_are_no_slowdown() {
+fn periodic_jobs_are_not_reported_as_a_slowdown() {
     for (period, lag) in [(300, 60), (900, 30), (3_600, 900)] {
         let mut group = Group::new(vec![1.0; 64]).settle_seconds(&[1; 4], 20.0);
         for second in (0..7_200).step_by(10) {
@@ -217,7 +217,7 @@ fn periodic_jobs_are_no_slowdown() {
 }
 
 #[test]
-fn demand_that_falls_on_all_workers_but_one_is_no_slowdown() {
+fn falling_load_on_all_workers_but_one_is_not_reported_as_a_slowdown() {
     let mut group = four();
     for minute in 0..60 {
         group.workers[1..]

@@ -17,7 +17,7 @@ fn only_the_partitions_of_a_departed_worker_move() {
 }
 
 #[test]
-fn a_partition_leaves_an_avoided_worker_unless_it_avoids_all() {
+fn a_partition_moves_off_a_worker_on_its_avoid_list_unless_all_workers_are_listed() {
     let mut group = Group::new(3, 1);
     group.partitions[0].avoid = vec![0, 1];
     assert_eq!(

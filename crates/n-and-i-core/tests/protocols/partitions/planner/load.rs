@@ -4,7 +4,7 @@ use n_and_i_core::placement::Load;
 use n_and_i_lease_table_tests::world::{Random, seeds};
 
 #[test]
-fn the_half_life_is_two_periods_however_often_load_is_sampled() {
+fn smoothed_load_halves_in_two_planning_periods_at_any_sampling_rate() {
     for samples in [1, 2, 24] {
         let mut load = Load::steady(100.0);
         (0..samples).for_each(|_| load.observe(0.0, 2.0 / f64::from(samples)));
@@ -13,7 +13,7 @@ fn the_half_life_is_two_periods_however_often_load_is_sampled() {
 }
 
 #[test]
-fn the_first_sample_is_the_rate() {
+fn smoothed_load_starts_at_the_value_of_the_first_sample() {
     let mut load = Load::UNKNOWN;
     load.observe(7.0, 0.1);
     assert!(load.is_known() && (load.rate() - 7.0).abs() < 1e-6, "{load:?}");

@@ -80,7 +80,7 @@ fn a_lasting_hot_spot_is_evened_out_within_four_samples() {
 }
 
 #[test]
-fn a_hot_spot_in_a_silent_group_is_spread() {
+fn a_hot_spot_in_an_otherwise_idle_group_is_spread_over_the_workers() {
     let mut rates = [0.0; 64];
     let mut group = Group::steady(4, &rates);
     rates.iter_mut().step_by(16).for_each(|rate| *rate = 0.001);
@@ -94,7 +94,7 @@ fn a_hot_spot_in_a_silent_group_is_spread() {
 type Shape = fn(f64, &mut Random) -> f64;
 
 #[test]
-fn changing_load_is_more_even_than_by_count_with_few_moves() {
+fn under_changing_load_the_planner_balances_better_than_equal_counts_with_few_moves() {
     let shapes: [(&str, Shape); 4] = [
         ("jitter", |_, random| 0.5 + uniform(random)),
         ("waves", |hours, _| 1.1 + (hours * 3.0).sin()),
