@@ -10,7 +10,7 @@ use super::{Database, execute};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long run in real time"]
-async fn partitions_follow_load_drains_and_failures() {
+async fn partitions_are_reassigned_on_uneven_load_a_drain_or_a_worker_failure() {
     let database = Database::new();
     let pool = database.pool(4);
     let registry = PostgresRegistry::connect(&pool).await.unwrap();

@@ -88,7 +88,7 @@ async fn a_renewal_is_one_round_trip_outside_the_pool() {
 }
 
 #[tokio::test]
-async fn one_unanswered_request_replaces_all_silent_connections() {
+async fn one_request_timeout_is_enough_to_recover_when_all_connections_hang() {
     let (_database, proxy, pool) = proxied_pool_of(100);
     let mut client = Client::connect(&pool).await;
     // These requests only open connections. They compete for one row, so some may time out.
@@ -172,7 +172,7 @@ async fn connects_after_a_warning(database: &Database, proxy: &FaultProxy, pool:
 }
 
 #[tokio::test]
-async fn an_outage_of_a_hosted_proxy_is_transient_and_its_refusal_is_not() {
+async fn connect_retries_a_hosted_poolers_outage_but_fails_on_its_login_errors() {
     let (database, proxy, pool) = proxied_pool_of(1);
     for refusal in [
         "Tenant or user not found",
@@ -198,7 +198,7 @@ async fn an_outage_of_a_hosted_proxy_is_transient_and_its_refusal_is_not() {
 }
 
 #[tokio::test]
-async fn a_slow_handshake_outlives_the_attempt_that_started_it() {
+async fn connect_succeeds_even_if_the_handshake_takes_longer_than_one_attempt() {
     let database = Database::new();
     let options = PgPoolOptions::new().after_connect(|connection, _| {
         Box::pin(async { sqlx::query("SELECT pg_sleep(1.5)").execute(connection).await.map(drop) })
@@ -241,7 +241,7 @@ async fn abandoned_requests_leave_no_sessions_behind_a_table_lock() {
 }
 
 #[tokio::test]
-async fn a_slow_handshake_needs_only_one_free_slot() {
+async fn connect_succeeds_with_a_slow_handshake_and_a_connection_limit_of_one() {
     let database = Database::new();
     let (admin, name, (user, login)) = (database.pool(1), database.name(), database.user().await);
     execute(&admin, &format!("GRANT CREATE ON DATABASE {name} TO {user}")).await;

@@ -230,7 +230,7 @@ fn the_sql_function_matches_the_reference_table_under_faults() {
 }
 
 #[test]
-fn the_sql_function_matches_the_reference_table_when_the_terms_change() {
+fn the_sql_function_matches_the_reference_table_when_group_parameters_change() {
     histories::change_terms::<Both>();
 }
 
@@ -240,12 +240,12 @@ fn the_sql_function_matches_the_reference_table_with_scattered_partitions() {
 }
 
 #[test]
-fn a_rollback_to_an_earlier_claim_is_detected() {
+fn a_registry_rollback_to_a_workers_outdated_partition_claim_is_detected() {
     histories::go_back_to_a_claim::<Both>();
 }
 
 #[test]
-fn stamps_never_repeat() {
+fn view_versions_and_stamps_never_repeat_even_after_a_rollback() {
     histories::write_stamps(|both: &mut Subject, request, at| {
         both.set_server(at, 1);
         block_on(both.registry.view(&group(world::terms(12)), request.clone())).unwrap()
@@ -258,12 +258,12 @@ fn the_sql_function_matches_the_reference_table_on_arbitrary_requests() {
 }
 
 #[test]
-fn the_sql_function_matches_the_reference_table_for_workers_with_random_terms() {
+fn the_sql_function_matches_the_reference_table_with_random_group_parameters() {
     seeds(1).for_each(|seed| World::<Both>::mix_terms(seed, 60));
 }
 
 #[test]
-fn an_upgrade_and_a_rollback_cause_no_pause() {
+fn a_version_upgrade_and_its_rollback_pause_no_worker() {
     histories::upgrade_and_roll_back::<Both<true>>();
 }
 
@@ -274,7 +274,7 @@ fn workers_drain_and_resume_beside_workers_of_the_released_version() {
 }
 
 #[test]
-fn a_vacancy_does_not_hide_that_the_last_member_drained() {
+fn the_last_worker_to_drain_sees_zero_members_even_if_another_has_just_left() {
     histories::drain_beside_a_vacancy::<Both>();
 }
 
@@ -285,7 +285,7 @@ fn mixed_versions_stay_exclusive_under_faults() {
 }
 
 #[test]
-fn a_new_group_deletes_other_tables_only_after_a_day() {
+fn creating_a_group_deletes_other_groups_only_after_a_day_without_requests() {
     let both = Subject::default();
     for (name, seconds, left) in [("a", 1_000, "a"), ("b", 4_600, "ab"), ("c", 88_000, "bc")] {
         let start = format!(
@@ -299,7 +299,7 @@ fn a_new_group_deletes_other_tables_only_after_a_day() {
 }
 
 #[test]
-fn a_member_above_its_target_takes_the_fast_path_only_with_a_plan() {
+fn an_owner_of_excess_partitions_renews_on_the_fast_path_only_with_a_placement_plan() {
     let (mut both, at) = (Subject::default(), ServerTime::from_micros(1_800_000_000_000_000));
     let Request { worker, era, revision, .. } = histories::owner_above_target(&mut both, at);
     let era = era.unwrap();

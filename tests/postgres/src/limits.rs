@@ -37,7 +37,7 @@ async fn join(registry: &PostgresRegistry, group: &Group) -> Result<(), Registra
 }
 
 #[tokio::test]
-async fn groups_at_the_limits_and_longer_compressible_names_are_accepted() {
+async fn the_longest_allowed_group_names_and_interval_are_accepted() {
     let database = Database::new();
     let pool = database.pool(1);
     let registry = PostgresRegistry::connect(&pool).await.unwrap();

@@ -47,7 +47,7 @@ async fn a_user_who_may_not_repair_the_schema_gets_an_error_that_names_the_migra
 }
 
 #[tokio::test]
-async fn one_statement_lets_a_user_create_the_tables() {
+async fn the_sql_statement_in_a_permission_error_lets_the_user_create_the_tables() {
     let empty_schema = "CREATE SCHEMA n_and_i; GRANT USAGE ON SCHEMA n_and_i TO PUBLIC";
     for (before, statement) in [("", "CREATE SCHEMA"), (empty_schema, "GRANT USAGE, CREATE")] {
         let database = Database::new();

@@ -176,19 +176,19 @@ async fn restore_in_every_mode(dump: Dump) {
 
 #[tokio::test]
 #[ignore = "real fault scenario"]
-async fn a_dump_of_an_earlier_era_gives_no_second_owner() {
+async fn restoring_a_dump_from_an_earlier_epoch_gives_no_partition_two_owners() {
     restore_in_every_mode(Dump::EarlierEra).await;
 }
 
 #[tokio::test]
 #[ignore = "real fault scenario"]
-async fn a_dump_of_the_same_era_gives_no_second_owner() {
+async fn restoring_a_dump_from_the_current_epoch_gives_no_partition_two_owners() {
     restore_in_every_mode(Dump::SameEra).await;
 }
 
 #[tokio::test]
 #[ignore = "real fault scenario"]
-async fn a_dump_of_the_released_schema_gives_no_second_owner() {
+async fn restoring_a_dump_of_the_released_schema_gives_no_partition_two_owners() {
     restore_in_every_mode(Dump::ReleasedSchema).await;
 }
 
@@ -206,7 +206,7 @@ async fn the_restored_row_of_an_evicted_worker_neither_renews_nor_frees_partitio
 }
 
 #[tokio::test]
-async fn a_recent_dump_that_replaces_deleted_rows_starts_a_new_era_if_triggers_run() {
+async fn restoring_a_recent_dump_into_emptied_tables_is_detected_only_if_triggers_run() {
     for has_trigger in [true, false] {
         let site = Site::new().await;
         site.downgrade().await;
@@ -241,7 +241,7 @@ async fn a_second_row_of_a_live_worker_does_not_block_its_renewals() {
 }
 
 #[tokio::test]
-async fn a_group_row_from_the_past_or_future_never_replaces_the_live_terms() {
+async fn a_restored_duplicate_group_row_never_overrides_the_live_groups_parameters() {
     for seconds in [1, 9_000_000_000_i64] {
         let site = Site::new().await;
         let mut owner = site.take_over(1).await;
@@ -300,7 +300,7 @@ async fn the_restored_row_of_a_worker_that_left_neither_frees_nor_confers_partit
 }
 
 #[tokio::test]
-async fn rows_that_are_restored_during_a_sweep_start_a_new_era() {
+async fn worker_rows_that_are_restored_during_an_eviction_start_a_new_epoch() {
     let site = Site::new().await;
     site.take_over(1).await;
     execute(&site.pool, COPY_WORKERS).await;

@@ -92,7 +92,7 @@ async fn sum(pool: &PgPool) -> String {
 }
 
 #[tokio::test]
-async fn a_save_needs_the_stored_version() {
+async fn a_save_from_any_version_but_the_stored_one_is_a_conflict() {
     let (_database, _, storage) = counters().await;
     assert_eq!(storage.load(&7).await.unwrap(), (0, None));
     let first = save(&storage, 7, 100, None).await.unwrap();
@@ -185,7 +185,7 @@ async fn a_load_never_pairs_a_value_with_another_version() {
 }
 
 #[tokio::test]
-async fn waiting_calls_share_statements() {
+async fn concurrent_loads_and_saves_are_batched_into_few_statements() {
     let database = Database::new();
     let (proxy, proxied) = through_proxy(&database);
     let storage = Counters::connect(&proxied, "counters").await.unwrap();

@@ -74,7 +74,7 @@ async fn current_and_newer_functions_are_left_alone() {
 /// `pg_restore --clean` of an older dump drops only the objects that the dump knows, without
 /// `CASCADE`.
 #[tokio::test]
-async fn added_functions_do_not_depend_on_the_tables() {
+async fn newer_sql_functions_do_not_block_a_restore_from_dropping_the_tables() {
     let (_database, pool) = database_with(PostgresRegistry::SCHEMA).await;
     let clean = "DROP FUNCTION n_and_i.lease_1; DROP TABLE n_and_i.groups_1, n_and_i.workers_1;
         DROP TYPE n_and_i.request_1";
@@ -130,7 +130,7 @@ async fn a_user_without_ddl_rights_is_warned_once_and_keeps_its_lease_through_th
 }
 
 #[tokio::test]
-async fn a_slow_worker_evicts_dead_workers_through_old_functions_that_it_may_not_replace() {
+async fn a_slow_worker_without_ddl_rights_evicts_dead_workers_on_an_old_schema() {
     let (database, admin) = database_with(SCHEMA_BB351FDB).await;
     let registry = connect_without_ddl_rights(&database, &admin).await;
     check_slow_survivor(&registry, &admin).await;

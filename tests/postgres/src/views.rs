@@ -109,7 +109,7 @@ async fn views_fail_on_an_old_schema_and_work_after_an_upgrade_without_a_grant_o
 }
 
 #[tokio::test]
-async fn a_worker_that_only_renews_gets_commands_after_an_upgrade() {
+async fn a_running_worker_receives_a_drain_command_after_a_schema_upgrade() {
     let (_database, admin, pool) = released_database().await;
     let mut owner = Owner::start(&pool).await;
     for _ in 0..4 {
@@ -159,7 +159,7 @@ async fn an_upgrade_during_a_dump_is_completed_afterwards() {
 }
 
 #[tokio::test]
-async fn stuck_reads_cost_a_renewal_neither_a_connection_nor_a_lock() {
+async fn hanging_view_reads_neither_block_a_renewal_nor_make_it_reconnect() {
     let (database, proxy, pool) = proxied_pool_of(1);
     let mut owner = Owner::start(&pool).await;
     owner.assert_publishes(1, &"é".repeat(Note::MAX_LEN / 2)).await;
@@ -180,7 +180,7 @@ async fn stuck_reads_cost_a_renewal_neither_a_connection_nor_a_lock() {
 }
 
 #[tokio::test]
-async fn restored_rows_hide_neither_the_owner_nor_its_note() {
+async fn the_view_shows_the_current_owner_and_note_after_stale_rows_are_restored() {
     let (_database, pool) = database_with("").await;
     let mut owner = Owner::start(&pool).await;
     owner.assert_publishes(1, "old").await;
@@ -199,7 +199,7 @@ async fn restored_rows_hide_neither_the_owner_nor_its_note() {
 }
 
 #[tokio::test]
-async fn a_reader_reconnects_but_refuses_a_fenced_server() {
+async fn a_view_reader_reconnects_but_refuses_a_read_only_server() {
     let (database, pool) = database_with("").await;
     let owner = Owner::start(&pool).await;
     let version = owner.read().await.version;

@@ -97,7 +97,7 @@ mod tests {
     /// After a stall, the first violation may be one of tokens, so expect only its description.
     #[tokio::test]
     #[should_panic(expected = "with [0] of 1, token")]
-    async fn two_owners_fail_a_test_that_never_checks() {
+    async fn a_test_group_panics_on_two_owners_even_without_an_explicit_check() {
         let config = Config::new("split", Duration::from_millis(200)).unwrap();
         let mut group = Group::new();
         let workers = [(); 2].map(|()| group.join(MemoryRegistry::new(), &config));

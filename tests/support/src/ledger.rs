@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn live_and_replayed_histories_break_the_same_rules() {
+    fn the_ledger_finds_the_same_violations_in_live_and_replayed_histories() {
         let histories: [(&[Row], _); 9] = [
             (&[(0, 1, 0, 10), (0, 1, 10, 20), (1, 2, 20, 30), (0, 3, 30, 40)], None),
             (&[(0, 1, 0, 10), (1, 2, 9, 20)], Some("two owners")),
@@ -309,7 +309,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "two owners")]
-    fn a_query_fails_after_a_violation() {
+    fn reading_the_ledger_panics_after_a_violation() {
         live(&[(0, 1, 0, 10), (1, 2, 9, 20)]).take_served();
     }
 }

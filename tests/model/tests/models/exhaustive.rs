@@ -69,7 +69,7 @@ fn a_join_is_safe_under_any_fault() {
 
 #[test]
 #[ignore = "exhaustive model"]
-fn a_join_that_changes_all_shares_is_safe_under_two_faults() {
+fn a_join_that_changes_every_assignment_is_safe_under_two_faults() {
     let faults = [Fault::Stall, Fault::Crash, Fault::LateReply];
     let mut setup = Setup::new("newcomer, two faults meanwhile", 2, &faults);
     (setup.running, setup.starts_every, setup.intervals) = (2, 500, 4);
@@ -84,7 +84,7 @@ fn a_join_that_changes_all_shares_is_safe_under_two_faults() {
 
 #[test]
 #[ignore = "exhaustive model"]
-fn a_cold_start_is_safe() {
+fn workers_that_start_a_new_group_together_never_own_the_same_task() {
     let mut setup = Setup::new("from nothing", 0, &[]);
     (setup.running, setup.starts, setup.starts_every) = (0, 3, 100);
     (setup.intervals, setup.aftermath) = (3, 3);
@@ -153,7 +153,7 @@ fn a_group_is_safe_if_the_server_clock_steps_twice() {
 
 #[test]
 #[ignore = "exhaustive model"]
-fn two_workers_are_safe_under_any_two_faults_or_three_in_the_large_model() {
+fn two_workers_never_own_the_same_task_under_any_two_faults() {
     let mut setup = Setup::new("two workers, any three faults", 3, &Fault::ALL);
     (setup.gaps, setup.running) = (vec![0.2; 2], 2);
     (setup.intervals, setup.aftermath) = (2, 3);

@@ -47,7 +47,7 @@ fn group(
 
 /// One crashes. A registration is late, and the clock leaps before the next one.
 #[test]
-fn a_clock_step_hidden_by_a_slow_registration_is_safe() {
+fn no_task_has_two_owners_if_a_slow_registration_masks_a_server_clock_jump() {
     for (count, gap, delay, step) in [(12, 0.15, 148, 185), (10, 0.3, 298, 372), (8, 0.4, 398, 490)]
     {
         for partitions in 12..=64 {
@@ -65,7 +65,7 @@ fn a_clock_step_hidden_by_a_slow_registration_is_safe() {
 /// One crashes. Another one is told to leave, which it announces late. The clock leaps, and a
 /// successor takes its place.
 #[test]
-fn a_clock_step_hidden_by_a_slow_hand_off_announcement_is_safe() {
+fn no_task_has_two_owners_if_a_slow_hand_off_request_masks_a_server_clock_jump() {
     for count in [4, 8] {
         for partitions in (12..=64).map(Some).chain([None]) {
             let delay = 240;

@@ -50,7 +50,7 @@ async fn a_slow_server_causes_no_reconnect_storm() {
 /// The abandoned request may occupy the server's last connection slot, so a new connection may
 /// never succeed.
 #[tokio::test]
-async fn a_late_reply_ends_the_wait_for_a_new_connection() {
+async fn a_request_stops_waiting_for_a_new_connection_once_the_old_one_replies() {
     let (database, proxy, pool) = proxied_pool_of(2);
     let (admin, mut client) = (database.pool(1), Client::connect(&pool).await);
     execute(&admin, STALL).await;
@@ -87,7 +87,7 @@ async fn a_pending_handshake_is_closed_when_a_late_reply_makes_it_unnecessary() 
 }
 
 #[tokio::test]
-async fn repeated_silence_never_delays_a_reconnect() {
+async fn reconnects_do_not_back_off_when_connections_hang_repeatedly() {
     let (_database, proxy, pool) = proxied_pool_of(2);
     let mut client = Client::connect(&pool).await;
     for _ in 0..8 {

@@ -32,7 +32,7 @@ async fn renew_until(client: &mut Client, log: &Log, is_done: impl AsyncFn() -> 
 }
 
 #[tokio::test]
-async fn a_connection_serves_until_a_fresh_password_replaces_it() {
+async fn an_old_connection_stays_in_use_until_a_new_one_logs_in_with_the_rotated_password() {
     let rules = "host all postgres 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 password";
     let server = PostgresServer::start_with_files(&[], &[("pg_hba.conf", rules)]);
     let (admin, log) = (pool(&server.url("postgres"), 1), Log::default());
@@ -76,7 +76,7 @@ async fn a_read_only_connection_does_not_replace_a_working_connection() {
 }
 
 #[tokio::test]
-async fn a_slow_handshake_continues_over_several_renewals() {
+async fn an_old_connection_is_replaced_even_if_the_handshake_spans_several_renewals() {
     let (database, proxy, admin) = proxied_pool_of(1);
     let options = PgPoolOptions::new().max_lifetime(LIFETIME).after_connect(|connection, _| {
         Box::pin(async { sqlx::query("SELECT pg_sleep(0.3)").execute(connection).await.map(drop) })

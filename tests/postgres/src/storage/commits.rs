@@ -110,12 +110,12 @@ async fn check_missing_standby(mode: Option<&str>) {
 }
 
 #[tokio::test]
-async fn a_missing_synchronous_standby_blocks_six_sessions_but_no_load() {
+async fn without_the_synchronous_standby_at_most_six_saves_hang_and_loads_still_work() {
     check_missing_standby(None).await;
 }
 
 #[tokio::test]
-async fn a_missing_synchronous_standby_blocks_six_sessions_behind_pgbouncer() {
+async fn without_the_synchronous_standby_at_most_six_saves_hang_behind_pgbouncer() {
     check_missing_standby(Some("transaction")).await;
 }
 

@@ -78,7 +78,7 @@ async fn a_save_outwaits_a_short_lock() {
 }
 
 #[tokio::test]
-async fn a_locked_table_strands_no_session() {
+async fn calls_that_fail_on_a_locked_table_leave_no_session_waiting_for_the_lock() {
     let (_database, pool, storage) = counters().await;
     let lock = begin(&pool, "LOCK TABLE counters").await;
     let (loaded, saved) = tokio::join!(storage.load(&1), save(&storage, 2, 1, None));
@@ -171,7 +171,7 @@ async fn a_save_whose_reply_is_lost_is_not_reported_as_refused() {
 
 #[tokio::test]
 #[ignore = "long run in real time"]
-async fn silent_connections_cost_one_timeout() {
+async fn only_one_call_times_out_when_all_connections_hang() {
     let database = Database::new();
     let (proxy, proxied) = through_proxy(&database);
     let storage = Counters::connect(&proxied, "counters").await.unwrap();
@@ -219,7 +219,7 @@ async fn a_fenced_server_serves_no_load_and_a_renamed_table_is_not_recreated() {
 }
 
 #[tokio::test]
-async fn the_defaults_of_the_database_do_not_weaken_a_save() {
+async fn a_save_overrides_the_databases_default_isolation_level_and_asynchronous_commit() {
     let database = Database::new();
     let name = database.name();
     let defaults = format!(

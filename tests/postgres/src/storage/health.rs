@@ -49,7 +49,7 @@ async fn is_reported(alteration: &str, prefix: &str, duration: Duration) -> bool
 
 #[tokio::test]
 #[ignore = "long run in real time"]
-async fn refused_keys_do_not_count_against_the_storage_but_a_bad_migration_does() {
+async fn the_storage_is_reported_unhealthy_after_a_bad_migration_but_not_for_invalid_keys() {
     let oversized = oversized_key();
     let reported = tokio::join!(
         is_reported("", &oversized, REPORT_DELAY),

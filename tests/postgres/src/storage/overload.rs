@@ -79,7 +79,7 @@ fn can_follow_a_stall(error: &StateError) -> bool {
 
 #[tokio::test]
 #[ignore = "long run in real time"]
-async fn a_deployment_with_cold_keys_shares_statements_and_loses_no_write() {
+async fn a_rolling_update_with_uncached_keys_batches_statements_and_loses_no_write() {
     let database = Database::new();
     let (proxy, pool) = through_proxy(&database);
     proxy.delay_postgres_answers(Duration::from_millis(50));

@@ -32,7 +32,7 @@ async fn settled(cluster: &RedisCluster) -> Scene {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long run in real time"]
-async fn groups_on_different_nodes_settle_and_are_counted_once() {
+async fn groups_on_different_nodes_get_leases_and_each_request_runs_once() {
     let cluster = RedisCluster::start();
     let registry = registry(&cluster, RESP2);
     let mut scenes = Vec::new();

@@ -70,7 +70,7 @@ fn expected(each: &[&str], first: &[&str]) -> BTreeMap<String, u32> {
 const SERVER: &[&str] = &["info", "info", "hget", "hset", "pexpire", "hgetall"];
 
 #[test]
-fn a_worker_of_a_group_with_pairs_costs_six_commands() {
+fn a_registration_in_a_group_with_pairs_runs_six_redis_commands() {
     let mut expected = expected(
         // The second GET and the second SETRANGE are for the worker's receipt.
         &["eval", "time", "get", "get", "incr", "setrange", "setrange"],
@@ -87,7 +87,7 @@ fn a_worker_of_a_group_with_pairs_costs_six_commands() {
 }
 
 #[test]
-fn a_worker_of_a_partitioned_group_costs_three_commands() {
+fn a_registration_in_a_partitioned_group_runs_three_redis_commands() {
     let first = [&["pexpire"], SERVER].concat();
     let expected = expected(&["eval", "time", "hmget", "hset"], &first);
     let partitions = Some(256);

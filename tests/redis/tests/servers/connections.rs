@@ -66,7 +66,7 @@ async fn the_registry_works_for_a_user_who_may_access_only_the_keys_of_the_group
 }
 
 #[tokio::test]
-async fn any_node_of_a_cluster_accepts_the_user() {
+async fn the_registry_connects_through_any_node_of_a_cluster() {
     let cluster = RedisCluster::start();
     for url in cluster.urls() {
         RedisRegistry::connect(url).await.unwrap();

@@ -67,7 +67,7 @@ async fn one_registry_serves_groups_on_all_nodes_and_follows_a_migration() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_user_who_cannot_see_the_cluster_follows_redirects() {
+async fn a_user_who_may_not_run_cluster_commands_still_follows_redirects() {
     let cluster = RedisCluster::start();
     let rules = "ACL SETUSER worker on >secret ~{narrow*}:* -@all +eval +evalsha +time +info +get \
                  +set +setrange +incr +pexpire";
@@ -87,7 +87,7 @@ async fn a_user_who_cannot_see_the_cluster_follows_redirects() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "real fault scenario"]
-async fn workers_outlive_the_node_in_their_url() {
+async fn workers_recover_when_the_cluster_node_in_their_url_dies() {
     let mut cluster = RedisCluster::with_replicas(1);
     let scene = settled(&cluster.name_served_by(0, "seed"), &cluster.node(0).url()).await;
     let slot = cluster.slot(scene.name());

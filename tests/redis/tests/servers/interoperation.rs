@@ -111,13 +111,13 @@ fn expiring_counters(server: &RedisServer) -> Option<usize> {
 }
 
 #[tokio::test]
-async fn a_foreign_worker_that_sets_the_expiry_once_is_counted() {
+async fn a_worker_of_another_library_can_join_if_it_sets_each_counters_ttl_once() {
     let every_time = false;
     counts_a_foreign_worker(every_time).await;
 }
 
 #[tokio::test]
-async fn a_foreign_worker_that_sets_the_expiry_every_time_is_counted() {
+async fn a_worker_of_another_library_can_join_if_it_sets_the_ttl_on_every_increment() {
     let every_time = true;
     counts_a_foreign_worker(every_time).await;
 }

@@ -153,7 +153,7 @@ fn the_script_matches_the_reference_table_under_faults() {
 }
 
 #[test]
-fn the_script_matches_the_reference_table_when_the_terms_change() {
+fn the_script_matches_the_reference_table_when_group_parameters_change() {
     histories::change_terms::<Both>();
 }
 
@@ -163,13 +163,13 @@ fn the_script_matches_the_reference_table_with_scattered_partitions() {
 }
 
 #[test]
-fn a_rollback_to_an_earlier_claim_is_detected() {
+fn a_registry_rollback_to_a_workers_outdated_partition_claim_is_detected() {
     histories::go_back_to_a_claim::<Both>();
 }
 
 /// Only the worker's latest answer shows that the table has lost a renewal.
 #[test]
-fn a_lost_renewal_starts_a_new_era_on_a_server_without_an_id() {
+fn a_rolled_back_renewal_is_detected_even_without_a_server_id() {
     let mut both = Subject::default();
     let mut owner = Request::new(WorkerId::from_u128(1), Says::Stays);
     let mut ask = |both: &mut Subject| {
@@ -194,7 +194,7 @@ fn a_lost_renewal_starts_a_new_era_on_a_server_without_an_id() {
 }
 
 #[test]
-fn stamps_never_repeat() {
+fn view_versions_and_stamps_never_repeat_even_after_a_rollback() {
     histories::write_stamps(|both: &mut Subject, request, at| {
         let mut redis = Staged { connection: &mut both.connection, at, server: Some(1) };
         redis.view(&group(world::terms(12)), request)
@@ -207,13 +207,13 @@ fn the_script_matches_the_reference_table_on_arbitrary_requests() {
 }
 
 #[test]
-fn the_script_matches_the_reference_table_for_workers_with_random_terms() {
+fn the_script_matches_the_reference_table_with_random_group_parameters() {
     seeds(2).for_each(|seed| World::<Both>::mix_terms(seed, 60));
 }
 
 #[test]
 #[ignore = "long search"]
-fn an_upgrade_and_a_rollback_cause_no_pause() {
+fn a_version_upgrade_and_its_rollback_pause_no_worker() {
     histories::upgrade_and_roll_back::<Both<true>>();
 }
 
@@ -224,7 +224,7 @@ fn workers_drain_and_resume_beside_workers_of_the_released_version() {
 }
 
 #[test]
-fn a_vacancy_does_not_hide_that_the_last_member_drained() {
+fn the_last_worker_to_drain_sees_zero_members_even_if_another_has_just_left() {
     histories::drain_beside_a_vacancy::<Both>();
 }
 
@@ -256,7 +256,7 @@ fn a_failover_restarts_the_wait_to_replace_a_group_of_another_protocol() {
 }
 
 #[test]
-fn free_partitions_keep_a_member_with_a_plan_on_the_fast_path() {
+fn a_worker_with_a_placement_plan_renews_on_the_fast_path_despite_unowned_partitions() {
     let (mut both, terms) = (Subject::default(), world::terms(12));
     let at = ServerTime::from_micros(1_800_000_000_000_000);
     let mut owner = histories::owner_above_target(&mut both, at);
@@ -272,7 +272,7 @@ fn free_partitions_keep_a_member_with_a_plan_on_the_fast_path() {
 }
 
 #[test]
-fn a_member_above_its_target_takes_the_fast_path_only_with_a_plan() {
+fn an_owner_of_excess_partitions_renews_on_the_fast_path_only_with_a_placement_plan() {
     let (mut both, terms) = (Subject::default(), world::terms(12));
     let at = ServerTime::from_micros(1_800_000_000_000_000);
     let mut owner = histories::owner_above_target(&mut both, at);
@@ -285,7 +285,7 @@ fn a_member_above_its_target_takes_the_fast_path_only_with_a_plan() {
 }
 
 #[test]
-fn a_member_with_a_plan_ends_a_vacancy_at_its_deadline_or_after_a_clock_step() {
+fn a_fast_path_renewal_stops_waiting_for_a_successor_at_the_deadline_or_a_clock_jump() {
     let start = 1_800_000_000_000_000;
     let half = u64::from(world::terms(12).interval_millis) * 500;
     for times in [[start + half - 1, start + half], [start, start - 1]] {

@@ -76,7 +76,7 @@ async fn groups_survive_the_deletion_of_the_current_counter_in_every_interval() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "real fault scenario"]
-async fn groups_survive_the_deletion_of_the_guard_keys_in_every_interval() {
+async fn groups_survive_the_deletion_of_their_metadata_keys_in_every_interval() {
     survive_losses(|server, _| {
         server.command::<u64>(&["DEL", "{pairs}:guard", "{partitions}:guard"]);
     })
@@ -114,7 +114,7 @@ async fn a_counter_that_another_client_created_gets_an_expiry() {
 
 /// A promoted replica lacks the latest registrations, so it hands out their indices a second time.
 #[test]
-fn an_interval_that_a_failover_rolled_back_is_not_paired() {
+fn no_lease_is_based_on_an_interval_that_lost_registrations_in_a_failover() {
     for partitions in [None, Some(12)] {
         let mut newcomers = Newcomers::of(group("rolled-back", Duration::from_secs(1), partitions));
         let primary = RedisServer::start_with(&["--repl-diskless-sync-delay", "0"]);
@@ -148,7 +148,7 @@ fn an_interval_that_a_failover_rolled_back_is_not_paired() {
 /// A server that restarts from an old snapshot lacks the later registrations, and hands out their
 /// indices a second time.
 #[test]
-fn an_interval_that_a_restart_rolled_back_is_not_paired() {
+fn no_lease_is_based_on_an_interval_that_lost_registrations_in_a_restart() {
     for partitions in [None, Some(12)] {
         let mut newcomers = Newcomers::of(group("rolled-back", Duration::from_secs(1), partitions));
         let mut server = RedisServer::start();
@@ -165,7 +165,7 @@ fn an_interval_that_a_restart_rolled_back_is_not_paired() {
 
 /// Without `INFO`, the script cannot tell whether the partitions that look free are free.
 #[tokio::test]
-async fn a_lost_grant_is_not_repeated_while_info_is_denied() {
+async fn partitions_are_not_granted_twice_after_data_loss_if_the_info_command_is_denied() {
     let mut server = RedisServer::start();
     let registry = RedisRegistry::from_client(server.client());
     let [same_terms, other_terms] =

@@ -13,12 +13,12 @@ fn config_with_interval_ms(milliseconds: u64) -> Config {
 }
 
 #[tokio::test]
-async fn a_group_with_pairs_settles_and_follows_every_change() {
+async fn a_group_with_pairs_rebalances_after_a_join_a_leave_and_a_crash() {
     follows_every_change(config_with_interval_ms(250)).await;
 }
 
 #[tokio::test]
-async fn a_partitioned_group_settles_and_follows_every_change() {
+async fn a_partitioned_group_rebalances_after_a_join_a_leave_and_a_crash() {
     // With 60 partitions, each change of membership below changes every worker's assignment.
     follows_every_change(config_with_interval_ms(250).with_partitions(60).unwrap()).await;
 }

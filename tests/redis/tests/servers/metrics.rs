@@ -158,7 +158,7 @@ async fn scraped_metrics_follow_an_outage_and_the_recovery() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_hangs_is_scraped_as_one_expired_lease() {
+async fn a_lease_that_expires_while_requests_hang_is_counted_once_in_the_metrics() {
     let recommended_naming = false;
     let recorder = exporter(recommended_naming).build_recorder();
     let link = Server::new().link();

@@ -8,7 +8,7 @@ use crate::routing::Released;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long run in real time"]
-async fn partitions_follow_load_drains_and_failures() {
+async fn partitions_are_reassigned_on_uneven_load_a_drain_or_a_worker_failure() {
     let server = RedisServer::start();
     let registry = RedisRegistry::from_client(server.client());
     let released = server.client().get_multiplexed_async_connection().await.unwrap();

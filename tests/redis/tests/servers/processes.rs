@@ -34,7 +34,7 @@ fn a_process_exits_gracefully_on_sigterm_or_sigint() {
 
 /// GNU `timeout` sends its signal twice in quick succession, which must not force the exit.
 #[test]
-fn a_second_signal_ends_a_stubborn_process_unless_it_is_a_duplicate() {
+fn a_second_sigterm_forces_the_exit_unless_it_follows_the_first_immediately() {
     let server = RedisServer::start();
     let mut command = crate::worker_command("lease-witness");
     command.args([&server.url(), "stubborn", "stubborn"]).stdout(Stdio::piped());

@@ -56,7 +56,7 @@ async fn ask(
 }
 
 #[tokio::test]
-async fn a_token_that_the_script_cannot_raise_is_refused() {
+async fn a_fencing_token_too_large_for_lua_to_increment_is_refused() {
     let server = RedisServer::start();
     let registry = RedisRegistry::from_client(server.client());
     let group = group("tokens", Duration::from_secs(60), Some(12));
@@ -76,7 +76,7 @@ async fn a_token_that_the_script_cannot_raise_is_refused() {
 }
 
 #[tokio::test]
-async fn foreign_data_in_the_guard_key_is_reported_and_left_unchanged() {
+async fn unrelated_data_under_the_groups_key_causes_an_error_and_is_left_unchanged() {
     let server = RedisServer::start();
     let registry = RedisRegistry::from_client(server.client());
     let key = "{others}:guard";
@@ -225,7 +225,7 @@ async fn an_owner_keeps_renewing_after_it_loses_the_permission_for_info() {
 }
 
 #[tokio::test]
-async fn a_server_short_of_memory_refuses_the_first_registration_too() {
+async fn a_server_out_of_memory_refuses_registrations_for_new_and_existing_groups() {
     let server = RedisServer::start_with(&["--maxmemory-policy", "noeviction"]);
     let registry = RedisRegistry::from_client(server.client());
     let limit = |bytes| server.command::<String>(&["CONFIG", "SET", "maxmemory", bytes]);

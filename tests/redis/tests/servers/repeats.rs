@@ -108,7 +108,7 @@ fn a_repeated_registration_gets_the_first_answer_with_the_current_time() {
 }
 
 #[test]
-fn the_released_script_and_the_current_one_read_each_others_receipts() {
+fn released_and_current_scripts_read_each_others_idempotency_records() {
     let released: fn(&OpenInterval, u128) -> Reply = |open, key| {
         let request = open.request(None).with_idempotency_key(IdempotencyKey::from_u128(key));
         open.run(SCRIPT_BBE39788, &Call::register(&request)).unwrap()
@@ -124,7 +124,7 @@ fn the_released_script_and_the_current_one_read_each_others_receipts() {
 }
 
 #[test]
-fn a_repeat_under_a_new_stamp_is_counted_again() {
+fn a_retried_registration_gets_a_new_index_after_the_counter_was_recreated() {
     for script in RELEASED_SCRIPTS {
         let open = OpenInterval::new();
         let first = open.register(1);
@@ -142,7 +142,7 @@ fn a_repeat_under_a_new_stamp_is_counted_again() {
 
 /// The recreated counter then equals the count in the guard, which is the smallest possible loss.
 #[test]
-fn a_counter_lost_after_one_registration_reissues_the_index_only_under_a_new_stamp() {
+fn a_deleted_counter_is_detected_even_if_it_held_only_one_registration() {
     let open = OpenInterval::new();
     let first = open.register(1);
     open.server.command::<u32>(&["DEL", &open.counter_key(&first)]);
@@ -152,7 +152,7 @@ fn a_counter_lost_after_one_registration_reissues_the_index_only_under_a_new_sta
 }
 
 #[test]
-fn a_repeat_after_the_loss_of_the_guard_does_not_revive_the_old_stamp() {
+fn a_retried_registration_is_counted_as_new_after_the_groups_metadata_is_lost() {
     let open = OpenInterval::new();
     let first = open.register(1);
     open.server.command::<u32>(&["DEL", &scripts::guard_key(&open.group)]);
@@ -170,7 +170,7 @@ fn a_repeated_registration_is_refused_after_its_deadline() {
 }
 
 #[test]
-fn each_worker_has_one_receipt_that_expires() {
+fn each_worker_has_one_idempotency_record_that_expires() {
     let open = OpenInterval::new();
     for key in [1, 2, 1, 2, 2] {
         open.register(key);
@@ -184,7 +184,7 @@ fn each_worker_has_one_receipt_that_expires() {
 }
 
 #[test]
-fn a_receipt_gets_a_new_ttl_before_it_can_expire_within_the_interval() {
+fn an_idempotency_record_gets_a_new_ttl_before_it_can_expire_within_the_interval() {
     let open = OpenInterval::new();
     let interval = open.register(0).interval;
     for (key, age, is_renewed) in [(1, 5, false), (2, 6, true)] {
@@ -198,7 +198,7 @@ fn a_receipt_gets_a_new_ttl_before_it_can_expire_within_the_interval() {
 }
 
 #[test]
-fn a_damaged_receipt_is_replaced() {
+fn a_damaged_idempotency_record_is_replaced() {
     let open = OpenInterval::new();
     let first = open.register(1);
     let receipt = format!("{{repeats}}:receipt:{}", IdempotencyKey::from_u128(2));

@@ -130,7 +130,7 @@ fn an_index_above_the_final_count_of_an_interval_is_free_for_other_workers() {
 /// A standby whose reply was lost polls again. It must get the same place, however many other
 /// standbys there are.
 #[test]
-fn a_standby_that_polls_again_gets_the_same_place() {
+fn a_standby_that_polls_again_is_offered_the_same_index() {
     let server = RedisServer::start();
     for partitions in [Some(12), None] {
         let mut both = Both::new(&server, group("again", Duration::from_secs(2), partitions));
@@ -160,7 +160,7 @@ fn newcomer_gets_a_place(both: &mut Both) -> bool {
 }
 
 #[test]
-fn a_restart_that_forgets_the_successor_does_not_offer_its_place_again() {
+fn a_leaving_workers_index_is_not_offered_twice_after_a_server_restart_loses_data() {
     let mut server = RedisServer::start();
     for partitions in [Some(12), None] {
         let mut both = Both::new(&server, group("restart", INTERVAL, partitions));
@@ -181,7 +181,7 @@ fn a_restart_that_forgets_the_successor_does_not_offer_its_place_again() {
 }
 
 #[test]
-fn a_repeated_release_does_not_offer_a_place_again() {
+fn a_leaving_workers_index_is_not_offered_twice_if_it_retries_its_release() {
     let server = RedisServer::start();
     let mut both = Both::new(&server, group("repeated", INTERVAL, None));
     let leaver = both.newcomer();

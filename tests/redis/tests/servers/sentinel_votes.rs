@@ -201,7 +201,7 @@ fn sentinel_naming(mut servers: Vec<(&'static str, u16)>) -> String {
 }
 
 #[tokio::test]
-async fn an_unknown_host_is_transient_if_a_sentinel_names_it() {
+async fn a_dns_failure_is_retried_for_a_host_from_a_sentinel_but_not_for_one_in_the_url() {
     // The empty label makes the resolver fail without asking a name server.
     const GONE: &str = "deleted..invalid";
     let primary = RedisServer::start();

@@ -39,7 +39,7 @@ async fn abandon_attempt(registry: &RedisRegistry, proxy: &FaultProxy) {
 }
 
 #[tokio::test]
-async fn a_retry_finishes_the_attempt_of_a_request_that_timed_out() {
+async fn a_retry_reuses_the_pending_connection_of_a_request_that_timed_out() {
     let server = RedisServer::start();
     let check = async |kind: fn(&str) -> RedisRegistry| {
         let proxy = FaultProxy::start(server.port());
@@ -54,7 +54,7 @@ async fn a_retry_finishes_the_attempt_of_a_request_that_timed_out() {
 }
 
 #[tokio::test]
-async fn a_retry_finishes_the_attempt_of_a_cancelled_request() {
+async fn a_retry_reuses_the_pending_connection_of_a_cancelled_request() {
     let server = RedisServer::start();
     for kind in KINDS {
         let proxy = FaultProxy::start(server.port());

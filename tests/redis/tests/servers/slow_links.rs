@@ -5,7 +5,7 @@ use n_and_i_test_support::{RedisServer, check_slow_links};
 
 #[test]
 #[ignore = "real fault scenario"]
-fn a_slow_worker_takes_over_from_a_worker_whose_replies_come_too_late() {
+fn a_worker_on_a_slow_link_takes_over_from_one_whose_renewals_time_out() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let _entered = runtime.enter();
     let server = RedisServer::start();

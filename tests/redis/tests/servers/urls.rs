@@ -48,7 +48,7 @@ async fn an_ignored_parameter_is_logged_before_the_server_is_reachable() {
 }
 
 #[tokio::test]
-async fn a_password_that_cuts_the_url_short_is_refused_and_not_shown() {
+async fn a_password_with_unescaped_url_delimiters_is_refused_and_not_shown() {
     let closed = Port::claim();
     let digits = closed.number().to_string();
     let passwords = [
@@ -72,7 +72,7 @@ async fn a_password_that_cuts_the_url_short_is_refused_and_not_shown() {
 }
 
 #[tokio::test]
-async fn an_at_sign_in_a_parameter_works_but_hides_an_unreachable_address() {
+async fn a_url_with_an_at_sign_in_its_query_connects_but_is_redacted_in_logs() {
     let server = RedisServer::start();
     RedisRegistry::connect(format!("{}?client_name=worker@localhost", server.url())).await.unwrap();
 

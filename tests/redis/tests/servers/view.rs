@@ -90,7 +90,7 @@ fn user(server: &RedisServer, name: &str, commands: &[&str]) -> RedisRegistry {
 }
 
 #[tokio::test]
-async fn notes_need_no_new_permission_and_do_not_accumulate_beside_released_workers() {
+async fn notes_of_workers_that_left_are_deleted_without_extra_acl_permissions() {
     let server = RedisServer::start();
     let registry = user(&server, "worker", &super::refusals::PARTITIONS);
     let mut workers = Workers::start(&server);
@@ -189,7 +189,7 @@ async fn data_loss_between_pages_fails_the_read() {
 }
 
 #[tokio::test]
-async fn a_member_is_overdue_after_the_store_has_answered_others_many_times() {
+async fn the_view_marks_a_worker_silent_if_only_other_workers_keep_renewing() {
     let server = RedisServer::start();
     let mut workers = Workers::start(&server);
     for _ in 0..20 {
@@ -200,7 +200,7 @@ async fn a_member_is_overdue_after_the_store_has_answered_others_many_times() {
 }
 
 #[tokio::test]
-async fn the_eager_polls_of_a_worker_with_an_address_make_no_healthy_member_overdue() {
+async fn frequent_polls_by_one_worker_do_not_make_the_view_mark_a_healthy_one_silent() {
     let server = RedisServer::start();
     let registry = RedisRegistry::from_client(server.client());
     let mut workers = Workers::start(&server);
@@ -227,7 +227,7 @@ async fn the_eager_polls_of_a_worker_with_an_address_make_no_healthy_member_over
 
 /// A group that falls back to sharing by count keeps the parts of its last plan in the registry.
 #[tokio::test]
-async fn a_leftover_part_of_an_unused_plan_does_not_hide_an_overdue_member() {
+async fn a_stale_placement_plan_does_not_keep_the_view_from_marking_a_worker_silent() {
     let server = RedisServer::start();
     let registry = RedisRegistry::from_client(server.client());
     let mut workers = Workers::start(&server);
@@ -258,7 +258,7 @@ async fn a_leftover_part_of_an_unused_plan_does_not_hide_an_overdue_member() {
 }
 
 #[tokio::test]
-async fn a_group_with_pairs_is_listed_but_has_no_view_and_a_scratch_group_is_hidden() {
+async fn the_group_list_includes_groups_with_pairs_but_not_internal_migration_groups() {
     let server = RedisServer::start();
     let registry = RedisRegistry::from_client(server.client());
     let fill = "for key = 1, 5000 do redis.call('SET', key, '') end";

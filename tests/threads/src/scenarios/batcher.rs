@@ -13,7 +13,7 @@ use crate::scheduler::{one_in, preempt};
 use crate::search::{expect, search};
 
 #[test]
-fn a_caller_that_leaves_does_not_stall_the_others() {
+fn a_cancelled_call_does_not_stall_the_other_callers() {
     search(10_000, batcher);
 }
 

@@ -8,12 +8,12 @@ use crate::group::{KEYS, churn, job, pairs, partitions};
 use crate::search::{expect, search};
 
 #[test]
-fn pairs_have_one_owner() {
+fn no_task_has_two_owners_while_workers_with_pairs_join_and_leave() {
     search(100, || churn(pairs, run_leases));
 }
 
 #[test]
-fn partitions_have_one_owner() {
+fn no_partition_has_two_owners_while_workers_join_and_leave() {
     search(100, || churn(partitions, run_leases));
 }
 

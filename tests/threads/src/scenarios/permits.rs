@@ -10,7 +10,7 @@ use crate::scheduler::one_in;
 use crate::search::{expect, search};
 
 #[test]
-fn retained_partitions_are_found_and_permits_are_exclusive() {
+fn lookups_find_partitions_kept_through_a_rebalance_and_permits_are_exclusive() {
     search(300, permits);
 }
 

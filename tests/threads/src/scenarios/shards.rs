@@ -10,7 +10,7 @@ use crate::group::{KEYS, churn, facts, if_retained, job, partitions, run_each, w
 use crate::search::{expect, search};
 
 #[test]
-fn retained_shards_are_found_and_every_write_is_saved() {
+fn lookups_find_shards_kept_through_a_rebalance_and_every_write_is_saved() {
     search(300, shards);
 }
 

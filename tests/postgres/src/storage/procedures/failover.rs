@@ -47,7 +47,7 @@ impl Servers {
 
 #[tokio::test]
 #[ignore = "real fault scenario"]
-async fn an_asynchronous_failover_loses_a_write_that_the_worker_serves_until_its_restart() {
+async fn a_write_lost_in_an_asynchronous_failover_is_still_served_until_the_worker_restarts() {
     let mut servers = Servers::start(&[]).await;
     let worker = Worker::start(&servers.pool).await;
     servers.standby.stop();

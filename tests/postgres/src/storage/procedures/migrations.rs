@@ -47,7 +47,7 @@ async fn migrate(database: &Database) -> sqlx::Result<()> {
 
 #[tokio::test]
 #[ignore = "real fault scenario"]
-async fn a_migration_behind_a_frozen_worker_stops_all_keys_unless_it_has_a_lock_timeout() {
+async fn a_migration_blocked_by_a_frozen_worker_fails_all_calls_without_a_lock_timeout() {
     let database = Database::new();
     let pool = database.pool(3);
     let healthy = accounts::<String>(&pool).await;

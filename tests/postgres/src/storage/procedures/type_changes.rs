@@ -64,7 +64,7 @@ async fn an_old_release_drops_a_new_field_unless_it_has_a_catch_all_map() {
 }
 
 #[tokio::test]
-async fn a_field_that_is_deployed_first_survives_the_rollback_of_either_step() {
+async fn a_field_declared_one_release_before_its_use_survives_a_rollback_of_either_release() {
     // The map could keep neither part of this field.
     type Declared = New<(u128, Tagged)>;
     let added = (u128::MAX, Tagged::ByNumber([(1, 2)].into()));

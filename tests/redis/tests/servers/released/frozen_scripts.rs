@@ -195,14 +195,14 @@ async fn a_group_with_pairs_and_receipts_is_upgraded_and_rolled_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_with_limits_is_upgraded_and_rolled_back() {
+async fn a_group_with_max_partitions_is_upgraded_and_rolled_back() {
     let config = config().with_partitions(12).unwrap().with_max_partitions(4).unwrap();
     upgrade_and_roll_back(OF_E2BE5B0, config).await;
 }
 
 /// Only groups of over 32 workers read the log `grants`, so the groups in this file never do.
 #[tokio::test]
-async fn both_versions_continue_and_read_one_log_of_grants() {
+async fn released_and_current_scripts_read_each_others_entries_in_the_grant_log() {
     let (_server, released, current) = start(OF_BB351FDB).await;
     let config = Config::new("versions", Duration::from_secs(600)).unwrap();
     let config = config.with_partitions(12).unwrap();
@@ -274,7 +274,7 @@ macro_rules! groups_with_partitions {
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             #[ignore = "long run in real time"]
-            async fn partitions_follow_load_drains_and_failures() {
+            async fn partitions_are_reassigned_on_uneven_load_a_drain_or_a_worker_failure() {
                 check_mixed_placement($release).await;
             }
 

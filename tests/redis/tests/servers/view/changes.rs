@@ -22,7 +22,7 @@ async fn changed_since(registry: &RedisRegistry, view: &View) -> Option<Vec<u128
 }
 
 #[tokio::test]
-async fn a_read_only_user_gets_every_grant_or_learns_that_one_is_missing() {
+async fn a_read_only_user_reads_all_grants_since_its_last_view_or_learns_of_a_gap() {
     let server = RedisServer::start();
     let reader = user(&server, "reader", &["+eval", "+evalsha", "+time", "+hmget"]);
     let mut workers = Workers::start(&server);
