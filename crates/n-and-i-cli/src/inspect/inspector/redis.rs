@@ -161,20 +161,31 @@ impl RedisSource {
         {
             report.notes.push(NO_LOSS_DETECTION.to_owned());
         }
-        // This comes last, because further commands would queue behind a scan that has timed out.
+        // The search comes last, and its failure is no fault of the group. But further commands
+        // would queue behind a scan that has timed out, so the next snapshot then reconnects.
+        let mut is_reusable = true;
         if let Some(terms) = terms
             && report.state != Some(State::Absent)
         {
             let group = analyzer.config.group();
             let scan = &mut self.counter_scan;
-            let finding = foreign::find(&mut connection, scan, group, terms, now_millis).await?;
-            report.unchecked.extend(scan.note());
-            report.findings.extend(finding);
+            match foreign::find(&mut connection, scan, group, terms, now_millis).await {
+                Ok(finding) => {
+                    report.findings.extend(finding);
+                    report.unchecked.extend(scan.note());
+                }
+                Err(error) => {
+                    report.unchecked.push(format!("workers of another implementation: {error}"));
+                    is_reusable = false;
+                }
+            }
         }
         report.findings.extend(trial.finding(analyzer.config.group(), &about_server));
         report.findings.extend(about_server);
         self.trial = Some(trial);
-        self.connection = Some(connection);
+        if is_reusable {
+            self.connection = Some(connection);
+        }
         Ok(())
     }
 

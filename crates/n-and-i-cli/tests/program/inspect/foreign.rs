@@ -126,11 +126,16 @@ fn a_scan_that_is_cut_short_or_denied_is_named_as_unchecked() {
 
 #[test]
 fn a_scan_that_hangs_is_reported_as_unchecked_and_not_as_a_finding() {
-    beside_a_group(|server| {
-        let proxy = FaultProxy::start(server.port());
-        proxy.hang_scans();
-        let report = report(&format!("redis://127.0.0.1:{}", proxy.port()), &["--prefix", PREFIX]);
-        has_problems(&report, &[]);
-        assert!(report["unchecked"].to_string().contains("another interval: SCAN"), "{report}");
-    });
+    let server = RedisServer::start();
+    let _worker = worker(&server.url(), None);
+    settled_report(&server.url(), &[]);
+    let proxy = FaultProxy::start(server.port());
+    proxy.hang_scans();
+    let url = format!("redis://127.0.0.1:{}", proxy.port());
+    // With `--intervals`, further snapshots follow the one whose scan hangs.
+    for options in [&[][..], &["--intervals=2"]] {
+        let report = report(&url, options);
+        assert!(!report["findings"].to_string().contains("cannot be asked"), "{report}");
+        assert!(report["unchecked"].to_string().contains("another implementation"), "{report}");
+    }
 }

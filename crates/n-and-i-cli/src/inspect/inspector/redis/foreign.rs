@@ -12,7 +12,7 @@ use redis::RedisResult;
 use redis::aio::MultiplexedConnection;
 use tokio::time::Instant;
 
-use super::{BOUNDED_SCAN, ScannedKeys, optional, scan_keys};
+use super::{BOUNDED_SCAN, ScannedKeys, is_server_error, optional, scan_keys};
 use crate::inspect::finding::Finding;
 
 /// How many intervals Redis keeps a counter of ours.
@@ -148,8 +148,12 @@ impl CounterScan {
             Ok(ScannedKeys { keys, .. }) => {
                 (keys, Some("the search covers only some of the keys".to_owned()))
             }
-            // A denied or slow scan is no fault of the group.
-            Err(error) => (Vec::new(), Some(format!("SCAN: {error}"))),
+            Err(error) => {
+                // Remember the failure, so that not every snapshot waits for a scan that hangs.
+                let limit = Some(format!("SCAN: {error}"));
+                self.latest = Some(Scanned { at: Instant::now(), length: None, limit });
+                return if is_server_error(&error) { Ok(None) } else { Err(error) };
+            }
         };
         let intervals =
             keys.iter().filter_map(|key| key.strip_prefix(group.tag())?.parse::<u64>().ok());
@@ -157,14 +161,17 @@ impl CounterScan {
             .filter(|interval| interval.abs_diff(now_millis / own) > KEPT_INTERVALS)
             .filter_map(|interval| length_if_recent(interval, now_millis))
             .collect();
-        let scanned = self.latest.insert(Scanned { at: Instant::now(), length: None, limit });
+        // If a `GET` fails, the scan stays due, or its counters would go unreported.
+        let mut found = None;
         for length in lengths {
             if let Some(key) = recent_counter(connection, group, length, now_millis).await? {
-                scanned.length = Some(length);
-                return Ok(Some(key));
+                found = Some((length, key));
+                break;
             }
         }
-        Ok(None)
+        let (length, key) = found.unzip();
+        self.latest = Some(Scanned { at: Instant::now(), length, limit });
+        Ok(key)
     }
 }
 
