@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_work_is_charged_to_a_membership_change_until_the_next_change() {
+    fn lost_work_is_attributed_to_the_latest_membership_change() {
         let mut account = Account::new(100);
         account.changes(100, Planned::Join);
         assert_eq!(account.lost_per(Planned::Join, None), None);

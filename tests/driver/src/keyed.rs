@@ -119,7 +119,7 @@ async fn closures_may_call_back_into_the_state() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_are_loaded_and_saved_side_by_side() {
+async fn different_keys_are_loaded_and_saved_concurrently() {
     let (state, _) = alone().await;
     let started_at = Instant::now();
     let results = join_all((0..500).map(|key| add(&state, key, 1))).await;

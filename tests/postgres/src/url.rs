@@ -104,7 +104,7 @@ async fn a_url_that_asks_for_tls_never_falls_back_to_plain_text() {
 }
 
 #[tokio::test]
-async fn a_worker_configured_without_partitions_stops_and_logs_one_error() {
+async fn a_worker_with_pairs_stops_and_logs_one_error_on_postgres() {
     let database = Database::new();
     let registry = connect(&database.url()).await.unwrap();
     let log = n_and_i_test_support::Log::default();

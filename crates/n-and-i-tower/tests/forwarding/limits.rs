@@ -173,7 +173,7 @@ async fn a_request_with_99_headers_and_a_response_with_150_are_forwarded() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_with_99_headers_is_not_served_by_another_worker_at_the_address() {
+async fn a_stranger_at_the_owners_address_refuses_even_a_request_with_99_headers() {
     let (listener, address) = listen().await;
     let (_owner, forward) = Group::with_owner(&address).await;
     let (stranger, _) = Group::with_owner(&address).await;

@@ -59,7 +59,7 @@ fn the_readme_of_the_examples_lists_every_example() {
 }
 
 #[test]
-fn the_steps_to_run_the_services_name_examples_and_files_that_exist() {
+fn the_readme_of_the_examples_mentions_only_existing_examples_and_files() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let line_after = |start: &str| {
         let (_, rest) = EXAMPLES.split_once(start).expect(start);

@@ -80,7 +80,7 @@ async fn saves_start_when_renewals_fail_and_end_when_they_recover() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_healthy_registry_triggers_no_save_even_if_slow_legacy_or_moving() {
+async fn shards_do_not_save_early_while_the_registry_is_healthy() {
     let link = || Server::new().link();
     let kinds = ["slow", "without a lease table", "moving"];
     let workers = [

@@ -201,7 +201,7 @@ async fn a_server_restart_between_calls_fails_no_call() {
 }
 
 #[tokio::test]
-async fn a_fenced_server_serves_no_load_and_a_renamed_table_is_not_recreated() {
+async fn loads_and_saves_fail_on_a_read_only_server_or_a_renamed_table() {
     let (database, pool, storage) = counters().await;
     let refuses = async |cause: &str| {
         let error = storage.load(&7).await.unwrap_err().to_string();

@@ -74,7 +74,7 @@ async fn requests_that_renew_no_lease_do_not_make_crashed_workers_look_alive() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crash_of_all_workers_is_a_finding() {
+async fn inspect_reports_a_crash_of_all_workers() {
     let (store, workers) = settled(vec![partitions(4); 2]).await;
     workers.iter().for_each(Worker::crash);
     pass(5.1).await;

@@ -200,7 +200,7 @@ fn on_redis_a_crash_is_detected_from_the_other_workers_renewals() {
 }
 
 #[test]
-fn on_postgres_a_crash_is_detected_from_the_time_of_the_latest_request() {
+fn inspect_uses_the_request_times_in_postgres_to_detect_a_crash() {
     let store = Store::postgres();
     let Store::Postgres(database, _) = &store else { unreachable!() };
     renew(&mut uneven_workers(&store, Duration::from_hours(1)), 3);

@@ -73,7 +73,7 @@ fn a_loop_that_completes_nothing_fails() {
 }
 
 #[test]
-fn a_loop_that_exits_at_once_fails() {
+fn the_test_kit_rejects_an_event_loop_that_exits_without_a_shutdown() {
     assert_caught(run(|_, _| None), Problem::BrokenLoop, "without a shutdown");
 }
 

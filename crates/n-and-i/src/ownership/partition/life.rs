@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn suspended_work_ends_if_one_of_its_handles_stops_waiting_for_the_lease() {
+    fn suspended_work_ends_when_any_clone_stops_waiting_for_a_new_lease() {
         let (mut life, holders) = suspended();
         life.update_holder(holders[0], Holder::end_wait);
         assert_eq!(life.state(), LifeState::Ended);

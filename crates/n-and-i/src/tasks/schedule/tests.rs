@@ -186,7 +186,7 @@ fn an_outage_stops_the_bisection_and_is_reported_for_all_partitions() {
 }
 
 #[test]
-fn isolating_a_hanging_partition_costs_one_timeout_per_reload() {
+fn each_task_reload_makes_only_one_loader_call_for_a_hanging_partition() {
     let mut bench = Bench { latency: TIMEOUT, ..Bench::new(63, [7]) };
     assert_eq!(bench.round().len(), 3);
     for _ in 0..7 {

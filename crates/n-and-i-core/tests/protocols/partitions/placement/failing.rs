@@ -124,7 +124,7 @@ fn a_broken_worker_loses_its_work_although_something_fails_on_every_worker() {
 }
 
 #[test]
-fn a_partition_that_fails_everywhere_moves_with_backoff_and_returns_to_its_owner() {
+fn a_partition_that_fails_on_every_worker_moves_less_and_less_often() {
     for partitions in [1, 12] {
         let mut group = three_sharing(partitions);
         let owned =
