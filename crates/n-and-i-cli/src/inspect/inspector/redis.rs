@@ -14,7 +14,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{ErrorKind, FromRedisValue, InfoDict, RedisError};
 use redis::{RedisResult, ServerErrorKind, cmd};
 
-use self::foreign::{CounterScan, Frequency};
+use self::foreign::{CounterScan, Frequency, Search};
 use self::replication::SentinelCache;
 use self::table::Table;
 use super::server;
@@ -161,24 +161,20 @@ impl RedisSource {
         {
             report.notes.push(NO_LOSS_DETECTION.to_owned());
         }
-        // The search comes last, and its failure is no fault of the group. But further commands
-        // would queue behind a scan that has timed out, so the next snapshot then reconnects.
+        // The search comes last, because further commands would queue behind a scan that has timed
+        // out. For the same reason, the next snapshot then reconnects.
         let mut is_reusable = true;
         if let Some(terms) = terms
             && report.state != Some(State::Absent)
         {
             let group = analyzer.config.group();
             let scan = &mut self.counter_scan;
-            match foreign::find(&mut connection, scan, group, terms, now_millis).await {
-                Ok(finding) => {
-                    report.findings.extend(finding);
-                    report.unchecked.extend(scan.note());
-                }
-                Err(error) => {
-                    report.unchecked.push(format!("workers of another implementation: {error}"));
-                    is_reusable = false;
-                }
+            match foreign::find(&mut connection, scan, group, terms, now_millis).await? {
+                Search::Found(finding) => report.findings.push(finding),
+                Search::NotFound => {}
+                Search::ScanTimedOut => is_reusable = false,
             }
+            report.unchecked.extend(scan.note());
         }
         report.findings.extend(trial.finding(analyzer.config.group(), &about_server));
         report.findings.extend(about_server);

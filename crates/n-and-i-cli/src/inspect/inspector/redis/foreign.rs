@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use n_and_i::{Group, Terms, scripts};
-use redis::RedisResult;
 use redis::aio::MultiplexedConnection;
+use redis::{RedisError, RedisResult};
 use tokio::time::Instant;
 
 use super::{BOUNDED_SCAN, ScannedKeys, is_server_error, optional, scan_keys};
@@ -17,8 +17,18 @@ use crate::inspect::finding::Finding;
 
 /// How many intervals Redis keeps a counter of ours.
 const KEPT_INTERVALS: u64 = 3;
+/// How many interval lengths a scan keeps. Each costs two commands in every snapshot.
+const MAX_LENGTHS: usize = 8;
 
-/// Returns a finding if such workers have counted in their open interval or the one before.
+/// The result of [`find`].
+pub(super) enum Search {
+    Found(Finding),
+    NotFound,
+    /// This is no fault of the group, but the connection is of no further use.
+    ScanTimedOut,
+}
+
+/// Checks whether such workers have counted in their open interval or the one before.
 ///
 /// An older counter proves nothing: our own workers leave some behind in a change of parameters,
 /// which takes at least two silent intervals.
@@ -28,21 +38,32 @@ pub(super) async fn find(
     group: &Group,
     terms: Terms,
     now_millis: u64,
-) -> RedisResult<Option<Finding>> {
+) -> RedisResult<Search> {
     let own = terms.interval_millis().max(1);
     // Counters at the group's own interval need no scan. With pairs, they are the group's own.
-    let beside_partitions = terms.partitions().map(|_| own);
-    let scanned = scan.found_length().filter(|&length| length != own);
-    for length in beside_partitions.into_iter().chain(scanned) {
-        if let Some(key) = recent_counter(connection, group, length, now_millis).await? {
-            return Ok(Some(finding(&key, terms)));
+    if terms.partitions().is_some()
+        && let Some(key) = recent_counter(connection, group, own, now_millis).await?
+    {
+        return Ok(Search::Found(finding(&key, terms)));
+    }
+    if scan.is_due() {
+        match scan.run(connection, group, own, now_millis).await {
+            Ok(()) => {}
+            Err(error) if is_server_error(&error) => scan.give_up(&error),
+            Err(error) if error.is_timeout() => {
+                scan.give_up(&error);
+                return Ok(Search::ScanTimedOut);
+            }
+            // The connection has broken. The scan stays due for the next snapshot.
+            Err(error) => return Err(error),
         }
     }
-    if !scan.is_due() {
-        return Ok(None);
+    for &length in scan.lengths.iter().filter(|&&length| length != own) {
+        if let Some(key) = recent_counter(connection, group, length, now_millis).await? {
+            return Ok(Search::Found(finding(&key, terms)));
+        }
     }
-    let key = scan.run(connection, group, own, now_millis).await?;
-    Ok(key.map(|key| finding(&key, terms)))
+    Ok(Search::NotFound)
 }
 
 fn finding(key: &str, terms: Terms) -> Finding {
@@ -87,7 +108,12 @@ async fn recent_counter(
 #[derive(Debug)]
 pub(super) struct CounterScan {
     frequency: Frequency,
-    latest: Option<Scanned>,
+    scanned_at: Option<Instant>,
+    /// The interval lengths, in milliseconds, of the keys that looked like recent counters. Each
+    /// snapshot reads the counters of these lengths, so that a finding ends when its workers stop.
+    lengths: Vec<u64>,
+    /// Why the latest scan may have missed counters.
+    limit: Option<String>,
 }
 
 /// How often snapshots scan. A scan is expensive, and several snapshots are taken each second.
@@ -100,78 +126,54 @@ pub(super) enum Frequency {
     EachMinute,
 }
 
-#[derive(Debug)]
-struct Scanned {
-    at: Instant,
-    /// The interval length, in milliseconds, of a counter that was found. Later snapshots look for
-    /// counters of that length without a scan, so that the finding ends when its workers stop.
-    length: Option<u64>,
-    /// Why the scan may have missed counters.
-    limit: Option<String>,
-}
-
 impl CounterScan {
     pub(super) fn new(frequency: Frequency) -> Self {
-        Self { frequency, latest: None }
+        Self { frequency, scanned_at: None, lengths: Vec::new(), limit: None }
     }
 
     /// Returns the line for the skipped checks, if the latest scan has not seen all keys.
     pub(super) fn note(&self) -> Option<String> {
-        let limit = self.latest.as_ref()?.limit.as_ref()?;
+        let limit = self.limit.as_ref()?;
         Some(format!("workers of another implementation at another interval: {limit}"))
     }
 
-    fn found_length(&self) -> Option<u64> {
-        self.latest.as_ref()?.length
-    }
-
     fn is_due(&self) -> bool {
-        match (self.frequency, &self.latest) {
+        match (self.frequency, self.scanned_at) {
             (Frequency::Never, _) | (Frequency::Once, Some(_)) => false,
             (_, None) => true,
-            (Frequency::EachMinute, Some(latest)) => latest.at.elapsed() >= Duration::from_mins(1),
+            (Frequency::EachMinute, Some(at)) => at.elapsed() >= Duration::from_mins(1),
         }
     }
 
-    /// Scans, and returns the key of a recent counter. `own` is the length of the group's interval
-    /// in milliseconds.
+    /// Scans for counters. `own` is the length of the group's interval in milliseconds.
     async fn run(
         &mut self,
         connection: &mut MultiplexedConnection,
         group: &Group,
         own: u64,
         now_millis: u64,
-    ) -> RedisResult<Option<String>> {
+    ) -> RedisResult<()> {
         let pattern = format!("{}[0-9]*", escape_glob(group.tag()));
-        let (keys, limit) = match scan_keys(connection, &pattern, BOUNDED_SCAN).await {
-            Ok(ScannedKeys { keys, is_complete: true }) => (keys, None),
-            Ok(ScannedKeys { keys, .. }) => {
-                (keys, Some("the search covers only some of the keys".to_owned()))
-            }
-            Err(error) => {
-                // Remember the failure, so that not every snapshot waits for a scan that hangs.
-                let limit = Some(format!("SCAN: {error}"));
-                self.latest = Some(Scanned { at: Instant::now(), length: None, limit });
-                return if is_server_error(&error) { Ok(None) } else { Err(error) };
-            }
-        };
+        let ScannedKeys { keys, is_complete } =
+            scan_keys(connection, &pattern, BOUNDED_SCAN).await?;
         let intervals =
             keys.iter().filter_map(|key| key.strip_prefix(group.tag())?.parse::<u64>().ok());
         let lengths: BTreeSet<u64> = intervals
             .filter(|interval| interval.abs_diff(now_millis / own) > KEPT_INTERVALS)
             .filter_map(|interval| length_if_recent(interval, now_millis))
             .collect();
-        // If a `GET` fails, the scan stays due, or its counters would go unreported.
-        let mut found = None;
-        for length in lengths {
-            if let Some(key) = recent_counter(connection, group, length, now_millis).await? {
-                found = Some((length, key));
-                break;
-            }
-        }
-        let (length, key) = found.unzip();
-        self.latest = Some(Scanned { at: Instant::now(), length, limit });
-        Ok(key)
+        self.scanned_at = Some(Instant::now());
+        self.lengths = lengths.into_iter().take(MAX_LENGTHS).collect();
+        self.limit =
+            if is_complete { None } else { Some("the search covers only some of the keys".into()) };
+        Ok(())
+    }
+
+    /// Records a scan that was refused or has timed out, so that not every snapshot repeats it. The
+    /// lengths from an earlier scan stay.
+    fn give_up(&mut self, error: &RedisError) {
+        self.scanned_at = Some(Instant::now());
+        self.limit = Some(format!("SCAN: {error}"));
     }
 }
 
@@ -205,9 +207,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_scan_is_repeated_only_in_watch_mode_and_only_after_a_minute() {
-        let scans = [Frequency::Once, Frequency::EachMinute].map(|frequency| {
-            let latest = Some(Scanned { at: Instant::now(), length: None, limit: None });
-            CounterScan { frequency, latest }
+        let scans = [Frequency::Once, Frequency::EachMinute].map(|frequency| CounterScan {
+            scanned_at: Some(Instant::now()),
+            ..CounterScan::new(frequency)
         });
         let are_due = || scans.each_ref().map(CounterScan::is_due);
         tokio::time::advance(Duration::from_secs(59)).await;
