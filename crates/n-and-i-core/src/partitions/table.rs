@@ -47,8 +47,9 @@ impl Table {
     ///   change whenever the registry may have lost writes, as in a restart or a failover.
     ///
     ///   Pass `None` only if the registry cannot detect that. The answers are then numbered by
-    ///   `at`, and **a task can have two owners** unless a failover loses at most the writes of the
-    ///   last tenth of an interval, and takes longer than the clock skew between the servers.
+    ///   `at`. A failover must then lose at most the writes of the last tenth of an interval. It
+    ///   must also take longer than the clock skew between the servers. Otherwise, **a task can
+    ///   have two owners.**
     pub fn answer(
         kept: &mut Option<Self>,
         terms: Terms,

@@ -39,15 +39,15 @@ pub(super) async fn find(
     terms: Terms,
     now_millis: u64,
 ) -> RedisResult<Search> {
-    let own = terms.interval_millis().max(1);
+    let own_length = terms.interval_millis().max(1);
     // Counters at the group's own interval need no scan. With pairs, they are the group's own.
     if terms.partitions().is_some()
-        && let Some(key) = recent_counter(connection, group, own, now_millis).await?
+        && let Some(key) = recent_counter(connection, group, own_length, now_millis).await?
     {
         return Ok(Search::Found(finding(&key, terms)));
     }
     if scan.is_due() {
-        match scan.run(connection, group, own, now_millis).await {
+        match scan.run(connection, group, own_length, now_millis).await {
             Ok(()) => {}
             Err(error) if is_server_error(&error) => scan.give_up(&error),
             Err(error) if error.is_timeout() => {
@@ -58,7 +58,7 @@ pub(super) async fn find(
             Err(error) => return Err(error),
         }
     }
-    for &length in scan.lengths.iter().filter(|&&length| length != own) {
+    for &length in scan.lengths.iter().filter(|&&length| length != own_length) {
         if let Some(key) = recent_counter(connection, group, length, now_millis).await? {
             return Ok(Search::Found(finding(&key, terms)));
         }
@@ -145,12 +145,12 @@ impl CounterScan {
         }
     }
 
-    /// Scans for counters. `own` is the length of the group's interval in milliseconds.
+    /// Scans for counters. `own_length` is the group's interval in milliseconds.
     async fn run(
         &mut self,
         connection: &mut MultiplexedConnection,
         group: &Group,
-        own: u64,
+        own_length: u64,
         now_millis: u64,
     ) -> RedisResult<()> {
         let pattern = format!("{}[0-9]*", escape_glob(group.tag()));
@@ -158,8 +158,10 @@ impl CounterScan {
             scan_keys(connection, &pattern, BOUNDED_SCAN).await?;
         let intervals =
             keys.iter().filter_map(|key| key.strip_prefix(group.tag())?.parse::<u64>().ok());
+        // Skip the counters of the group's own interval length. Their numbers are close to that of
+        // its open interval.
         let lengths: BTreeSet<u64> = intervals
-            .filter(|interval| interval.abs_diff(now_millis / own) > KEPT_INTERVALS)
+            .filter(|interval| interval.abs_diff(now_millis / own_length) > KEPT_INTERVALS)
             .filter_map(|interval| length_if_recent(interval, now_millis))
             .collect();
         self.scanned_at = Some(Instant::now());
