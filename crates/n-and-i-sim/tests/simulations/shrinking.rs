@@ -45,3 +45,32 @@ fn a_failing_case_shrinks_to_the_faults_that_matter() {
     assert_eq!(smallest.kinds().collect::<Vec<_>>(), [Fault::Crash, Fault::Flush]);
     assert!(!smallest.mixed_gaps);
 }
+
+/// Rebuilds faults from their printed form, by the steps in the guide to testing.
+fn copy_printed_faults(printed: &str) -> Faults {
+    let mut faults = Faults::none();
+    for (name, value) in printed.lines().filter_map(|line| line.trim().split_once(": ")) {
+        let value = value.trim_end_matches(',');
+        match name {
+            "mixed_gaps" => faults.mixed_gaps = value.parse().expect("a boolean"),
+            "clock_rate" | "foreign" => assert_eq!(value.parse(), Ok(0.0), "{name}"),
+            _ => {
+                let fault = name.parse().expect("a fault");
+                faults = faults.with(fault, value.parse().expect("a rate"));
+            }
+        }
+    }
+    faults
+}
+
+proptest! {
+    #![proptest_config(config(16))]
+
+    #[test]
+    fn a_printed_case_replays_the_same_run(faults in any_faults(), seed: u64) {
+        let copied = copy_printed_faults(&format!("{faults:#?}"));
+        prop_assert_eq!(&copied, &faults);
+        let trace = |faults| Scenario::new(2, faults).with_intervals(40).trace(seed);
+        prop_assert_eq!(trace(copied), trace(faults));
+    }
+}
