@@ -79,6 +79,12 @@ impl Scenario {
 
     /// Sets the lengths of the fault periods (`storm`) and recovery periods (`peace`), each at
     /// least one interval.
+    ///
+    /// With pairs and [different gaps](Faults::mixed_gaps), workers can swap indices long after the
+    /// last fault, which pauses their tasks. If such a group has not settled, its recovery period
+    /// is extended, if necessary past the end of the run. The limit is nine more intervals, or one
+    /// per worker in a larger group. There is no extension with a [plan](Self::with_plan) or with
+    /// [`allow_unsettled`](Self::allow_unsettled).
     #[doc(alias = "recovery")]
     #[must_use]
     pub fn with_weather(mut self, storm: u64, peace: u64) -> Self {
@@ -221,7 +227,8 @@ pub struct Outcome {
     pub seed: u64,
     /// The violation that ended the run, if any.
     pub violation: Option<Violation>,
-    /// How long the run was, in intervals: as long as asked for unless a violation ended it.
+    /// How long the run was, in intervals: as long as asked for, unless a violation ended it or its
+    /// last recovery period was [extended](Scenario::with_weather).
     pub intervals: f64,
     /// The number of completed recovery periods, including the initial one.
     pub peaces: u64,

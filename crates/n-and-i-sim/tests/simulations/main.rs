@@ -8,6 +8,7 @@ mod partitions;
 mod promise;
 mod rehearsal;
 mod server_clock;
+mod settling;
 mod shrinking;
 mod support;
 mod timeline;
