@@ -277,7 +277,8 @@ impl Worker {
         self.input(now, |worker, now| worker.machine.handle_failure(now, number, is_persistent));
     }
 
-    /// Handles every deadline that has passed. Calling it early, late or twice does no harm.
+    /// Handles every deadline that has passed. Calling it early, late or twice never gives a
+    /// partition two owners. But late calls and late answers can let the lease expire.
     pub fn handle_timeout(&mut self, now: Instant) {
         // The caller's timer has fired, so it must be set again. If it fired early, the deadline is
         // unchanged, and no new `ScheduleAt` would be emitted without this reset.

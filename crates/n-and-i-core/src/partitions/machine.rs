@@ -61,7 +61,8 @@ pub use output::{Diagnostic, Lease, Output, Reason};
 /// | getters | [`lease`], [`finish_by`], [`in_flight`], [`is_stopped`] | |
 ///
 /// Inputs may be handled at any time, even before you have polled the outputs of earlier ones.
-/// Calling `handle_timeout` early, late or twice does no harm.
+/// Calling `handle_timeout` early, late or twice never gives a partition two owners. But late calls
+/// and late answers can let the lease expire.
 ///
 /// [`handle_answer`]: Machine::handle_answer
 /// [`handle_failure`]: Machine::handle_failure

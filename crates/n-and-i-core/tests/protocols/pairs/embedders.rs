@@ -1,8 +1,10 @@
 //! Obvious ways to embed the machine, which must be safe and keep the worker running.
 
-use n_and_i_core::{Machine, Output, Pair};
+use std::collections::BTreeMap;
 
-use super::support::{Worker, at, counted, millis, pair, timing};
+use n_and_i_core::{Machine, Output, Pair, Reply, Stamp, Timing};
+
+use super::support::{Worker, at, counted, millis, pair, server, timing};
 
 /// Stores each pair that is yielded, and clears it on `Expire`.
 fn stored_pair(worker: &mut Worker, mut stored: Option<Pair>) -> Option<Pair> {
@@ -43,5 +45,47 @@ fn a_drain_changes_nothing_unless_the_worker_is_leaving() {
         let mut machine = before.clone();
         machine.handle_drained(at(2_600));
         assert_eq!(machine, before);
+    }
+}
+
+/// Runs a group's only worker at an interval of 5 s, in a loop that wakes every `tick` milliseconds
+/// from `start` on. The server answers at once, but the loop reads each reply at its next tick.
+/// Returns whether the worker has a pair, for each tick of two minutes.
+fn has_pair_at_each_tick(start: u64, tick: usize) -> Vec<bool> {
+    let timing = Timing::new(millis(5_000), Timing::DEFAULT_GAP).expect("within the bounds");
+    let stamp = |interval: u64| Stamp::from_u128(interval.into());
+    let mut machine = Machine::new(timing, at(start));
+    let mut counters = BTreeMap::new();
+    let mut unread = None;
+    let mut has_pair = Vec::new();
+    for now in (start..start + 120_000).step_by(tick) {
+        if let Some((attempt, reply)) = unread.take() {
+            machine.handle_reply(at(now), attempt, reply).expect("in flight and valid");
+        }
+        machine.handle_timeout(at(now));
+        while let Some(output) = machine.poll_output() {
+            let Output::Register { attempt, not_after } = output else { continue };
+            assert!(not_after.is_none_or(|limit| server(now) <= limit), "the server would refuse");
+            let interval = timing.interval_at(server(now));
+            let counter = counters.entry(interval).or_insert(0);
+            let mut reply = Reply::new(interval, *counter, server(now), stamp(interval));
+            *counter += 1;
+            reply.replicas = counters.get(&(interval - 1)).copied();
+            reply.previous_stamp = reply.replicas.map(|_| stamp(interval - 1));
+            unread = Some((attempt, reply));
+        }
+        has_pair.push(machine.lease().is_some());
+    }
+    has_pair
+}
+
+/// The guide to embedding states both figures.
+#[test]
+fn a_fixed_tick_of_100_ms_keeps_a_pair_and_one_of_500_ms_never_gets_one() {
+    // Start at many phases of both the interval and the tick.
+    for start in (0..5_000).step_by(130) {
+        let after_20_seconds = &has_pair_at_each_tick(start, 100)[200..];
+        assert!(!after_20_seconds.contains(&false), "start: {start}");
+        assert!(!has_pair_at_each_tick(start, 500).contains(&true), "start: {start}");
     }
 }
