@@ -88,6 +88,30 @@ fn no_message_shows_the_password() {
 }
 
 #[test]
+fn no_message_shows_a_password_after_a_wrong_separator() {
+    let urls = [
+        "postgres://host{}",
+        "postgres://host:5432{}",
+        "postgres://host{}/feeds?hostaddr=127.0.0.1",
+        "postgres://host/feeds{}",
+        "postgres://host/feeds{}?database=other",
+        "postgres://host?username=other&user=me{}",
+        "postgres:///feeds?host=/directory{}",
+    ];
+    search(|damage| {
+        // A port that the URL sets correctly is shown, even after a password.
+        let password = damage.misplaced_password().replace("?port=", "?");
+        let url = damage.random.pick(&urls);
+        // Among parameters, `&` is the right separator.
+        if url.contains('?') && password.starts_with('&') {
+            return;
+        }
+        let url = url.replace("{}", &password);
+        assert_hides_password(&url, &shown(&url));
+    });
+}
+
+#[test]
 fn a_refused_parameter_is_not_named_if_it_may_be_a_part_of_the_password() {
     let url = "postgres://me:47114?sesame_ssl&x@host/feeds";
     assert_hides_password(url, &shown(url));

@@ -11,6 +11,8 @@ use n_and_i::RegistrationError;
 use sqlx::Error;
 use sqlx::postgres::PgDatabaseError;
 
+use crate::misplaced_password::hide_in_reply;
+
 /// Why [`PostgresRegistry::connect`](crate::PostgresRegistry::connect) or
 /// `PostgresStorage::connect` failed.
 #[derive(thiserror::Error)]
@@ -74,7 +76,7 @@ impl fmt::Debug for ConnectError {
 impl ConnectError {
     pub(crate) fn refused(source: Error) -> Self {
         let advice = advice(&source);
-        Self::Refused { source, advice }
+        Self::Refused { source: hide_in_reply(source), advice }
     }
 
     /// Returns whether a retry may succeed without an operator's intervention.
@@ -91,7 +93,7 @@ impl ConnectError {
         if code(&source) != NO_PERMISSION {
             return Self::refused(source);
         }
-        Self::NotCreated { source, sql: crate::schema::SQL }
+        Self::NotCreated { source: hide_in_reply(source), sql: crate::schema::SQL }
     }
 }
 
@@ -152,9 +154,12 @@ fn creation_advice(error: &Error) -> &'static str {
 }
 
 /// Returns the remedy if no trusted root has signed the server's certificate.
-fn certificate_advice(error: &Error) -> &'static str {
+///
+/// It is public for the command line, and no stable interface.
+pub fn certificate_advice(error: &Error) -> &'static str {
     if error.to_string().contains("UnknownIssuer") {
-        ". To trust a private root certificate, set sslrootcert in the URL to its PEM file"
+        ". To trust a private root certificate, set sslrootcert in the URL to its PEM file. \
+        For a public one, install the system's CA certificates (the package ca-certificates)"
     } else {
         ""
     }
@@ -239,15 +244,17 @@ fn is_misconfigured(error: &Error) -> bool {
         "unsupported authentication method",
         "quota",
     ];
+    // Read the original message, because hiding a password may have cut these words off.
+    let message = reply(error).map_or("", PgDatabaseError::message);
     match error {
         Error::Configuration(_) | Error::Tls(_) | Error::PoolClosed => true,
         // This is how rustls reports a rejected certificate.
         Error::Io(error) => error.kind() == ErrorKind::InvalidData,
-        Error::Database(reply) if code(error) == "08P01" => {
-            POOLER_REFUSALS.iter().any(|refusal| reply.message().contains(refusal))
+        Error::Database(_) if code(error) == "08P01" => {
+            POOLER_REFUSALS.iter().any(|refusal| message.contains(refusal))
         }
-        Error::Database(reply) if is_from_proxy(error) => {
-            let message = reply.message().to_lowercase();
+        Error::Database(_) if is_from_proxy(error) => {
+            let message = message.to_lowercase();
             PROXY_REFUSALS.iter().any(|refusal| message.contains(refusal))
         }
         _ => has_class(error, &["28", "3D"]),

@@ -34,6 +34,7 @@ mod connections;
 #[cfg(test)]
 mod damage_tests;
 mod error;
+mod misplaced_password;
 mod registry;
 mod schema;
 #[cfg(feature = "storage")]
@@ -48,6 +49,10 @@ pub use crate::url::{SettingOrigin, UrlError, parse_url, server_address};
 pub use connections::database_url::DatabaseUrl;
 pub use connections::tls::open_connection;
 pub use error::ConnectError;
+#[doc(hidden)]
+pub use error::certificate_advice;
+#[doc(hidden)]
+pub use misplaced_password::hide_password;
 pub use registry::PostgresRegistry;
 /// The sqlx version that this crate uses. A pool that you pass in must come from the same version.
 pub use sqlx;

@@ -29,6 +29,7 @@ use route::Route;
 use settings::{Setting, Settings};
 
 use crate::TARGET;
+use crate::misplaced_password::{self, MISTAKE, hide_password};
 
 /// Parses `postgres://user:password@host:5432/database?sslmode=verify-full` without connecting.
 ///
@@ -77,8 +78,27 @@ pub(crate) fn database_name(options: &PgConnectOptions) -> &str {
     options.get_database().unwrap_or(options.get_username())
 }
 
+/// Returns the name of the database for messages, without a misplaced password.
+pub(crate) fn shown_database(options: &PgConnectOptions) -> String {
+    if misplaced_password::may_be_in_address(options) {
+        return "(hidden)".to_owned();
+    }
+    hide_password(database_name(options))
+}
+
 /// Returns where `options` lead, for messages: `host:port`, or the path of a Unix socket.
+///
+/// If the address may hold a password, as in `host=/directory;password=secret`, this returns a
+/// placeholder that names the mistake.
 pub fn server_address(options: &PgConnectOptions) -> String {
+    if misplaced_password::may_be_in_address(options) {
+        return format!("a hidden address ({MISTAKE})");
+    }
+    exact_address(options)
+}
+
+/// Returns `host:port` or the path of a Unix socket, whatever it holds.
+pub(crate) fn exact_address(options: &PgConnectOptions) -> String {
     let host = options.get_host();
     let port = options.get_port();
     let directory = match options.get_socket() {
@@ -208,6 +228,10 @@ fn with_server(
     // Without a host, sqlx would prefer a local socket to the address.
     Ok(match host.or(address) {
         Some(directory) if directory.value.starts_with('/') => options.socket(&directory.value),
+        // Such a host never resolves, and looking it up could send the password to a name server.
+        Some(host) if address.is_none() && misplaced_password::is_in(&host.value) => {
+            return Err(host.refuse(&format!("is no host name, and {MISTAKE}")));
+        }
         Some(host) => options.host(&host.value),
         None => options,
     })

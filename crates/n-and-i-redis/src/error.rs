@@ -8,6 +8,8 @@ use std::sync::Arc;
 use n_and_i::{BoxError, RegistrationError, scripts};
 use redis::{ErrorKind, RedisError};
 
+use crate::misplaced_password;
+
 /// Why [`RedisRegistry::connect`](crate::RedisRegistry::connect) failed.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
@@ -102,7 +104,8 @@ fn describe_url(reason: &str) -> String {
 /// It is public for the command line, and no stable interface.
 pub fn certificate_remedy(message: &str) -> Option<&'static str> {
     const REMEDY: &str = "to trust a private root certificate, set the environment variable \
-        SSL_CERT_FILE to its PEM file. The server's certificate must also be current, and name the host";
+        SSL_CERT_FILE to its PEM file. For a public one, install the system's CA certificates \
+        (the package ca-certificates). The server's certificate must also be current, and name the host";
     // The words of rustls and of OpenSSL.
     let rejections = ["invalid peer certificate", "certificate verify failed"];
     rejections.iter().any(|words| message.contains(words)).then_some(REMEDY)
@@ -130,7 +133,11 @@ pub(crate) enum NotOpened {
 
 impl NotOpened {
     pub(crate) fn at(address: &redis::ConnectionAddr, error: RedisError) -> Self {
-        Self::At(address.to_string().into(), error)
+        let mut address = address.to_string();
+        if misplaced_password::is_in(&address) {
+            address = misplaced_password::placeholder();
+        }
+        Self::At(address.into(), error)
     }
 }
 
@@ -244,7 +251,7 @@ pub(crate) fn is_transient(error: &RedisError) -> bool {
                 AddrNotAvailable, HostUnreachable, NetworkDown, NetworkUnreachable,
             };
             let kinds = [AddrNotAvailable, HostUnreachable, NetworkDown, NetworkUnreachable];
-            kinds.contains(&error.kind()) || is_temporary_lookup(&error.to_string())
+            kinds.contains(&error.kind()) || is_temporary_lookup(error)
         })
 }
 
@@ -258,10 +265,16 @@ pub(crate) fn is_failed_lookup(error: &RedisError) -> bool {
     })
 }
 
-/// Recognizes a transient DNS failure by libc's message, because std has no error kind for it.
-fn is_temporary_lookup(message: &str) -> bool {
-    // The first text is that of glibc, Apple and Windows, without its first letter to match either
-    // case. The second is musl's, and the third FreeBSD's.
+/// Recognizes a transient DNS failure by its code or message, because std has no error kind for it.
+fn is_temporary_lookup(error: &io::Error) -> bool {
+    // Windows translates its messages, so only the code is reliable there. Unix has no such code.
+    const WSATRY_AGAIN: i32 = 11002;
+    if error.raw_os_error() == Some(WSATRY_AGAIN) {
+        return true;
+    }
+    let message = error.to_string();
+    // The first text is that of glibc and Apple, without its first letter to match either case. The
+    // second is musl's, and the third FreeBSD's.
     ["emporary", "Try again", "at this time"].iter().any(|words| message.contains(words))
 }
 
@@ -367,6 +380,25 @@ mod tests {
         for kind in [ErrorKind::AuthenticationFailed, ErrorKind::InvalidClientConfig] {
             assert!(!is_transient(&RedisError::from((kind, "refused"))), "{kind:?}");
         }
+    }
+
+    #[test]
+    fn a_temporary_dns_failure_of_windows_is_recognized_in_any_language() {
+        for (code, expected) in [(11001, false), (11002, true), (11003, false)] {
+            assert_eq!(
+                is_transient(&io::Error::from_raw_os_error(code).into()),
+                expected,
+                "{code}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_password_in_the_address_of_the_applications_own_client_is_hidden() {
+        let address = redis::ConnectionAddr::Tcp("host,password=sesame".to_owned(), 6379);
+        let error = NotOpened::at(&address, io::Error::from(Io::TimedOut).into());
+        let shown = format!("{:?}", RegistrationError::from(error));
+        assert!(shown.contains("misplaced") && !shown.contains("sesame"), "{shown}");
     }
 
     #[test]

@@ -45,6 +45,8 @@ mod listing;
 #[cfg(any(feature = "tokio", feature = "smol"))]
 mod locator;
 #[cfg(any(feature = "tokio", feature = "smol"))]
+mod misplaced_password;
+#[cfg(any(feature = "tokio", feature = "smol"))]
 mod registry;
 #[cfg(any(feature = "tokio", feature = "smol"))]
 mod routes;

@@ -77,7 +77,8 @@ impl RedisRegistry {
     /// Percent-encode the password: `%23` for `#`, `%2F` for `/`, `%3F` for `?` and `%40` for `@`.
     /// A URL with an `@` after the host is refused, because its address may be a part of the
     /// password. An `@` in a parameter's value is accepted, but connection errors then hide the
-    /// address.
+    /// address. They also hide it if `password=` or `pwd=` stands before the parameters, as in
+    /// `/service,password=secret`. `redis://host,password=secret` is refused.
     ///
     /// The only parameter of `redis://` is `protocol`. A socket also takes `db`, `user` and `pass`.
     /// **Other clients' parameters are ignored**, so `?db=1` and `?db=2` both mean database 0. The

@@ -112,6 +112,15 @@ impl Damage {
         password
     }
 
+    /// Returns a [password](Self::password) as another client's connection string sets it, such as
+    /// `;Pwd=sesame`. Appended to a part of a URL, it becomes a piece of that part.
+    pub fn misplaced_password(&mut self) -> String {
+        let separator = self.random.pick(&[",", ";", "&", " ", "%20", "%3F", "/", ",ssl=true,"]);
+        let key = self.random.pick(&["password", "Password", "PWD", "pwd", "pass", "passwd"]);
+        let equals = self.random.pick(&["=", "=", "=", " = ", "%3D"]);
+        format!("{separator}{key}{equals}{}", self.password())
+    }
+
     fn add_mistake(&mut self, bytes: &mut Vec<u8>) {
         let [a, b] = [(); 2].map(|()| self.random.index(bytes.len() + 1));
         let part = a.min(b)..a.max(b);

@@ -1,17 +1,20 @@
 //! Connecting by URL: TLS on real servers, and the causes of unusable URLs.
 
+use std::error::Error;
 use std::fs;
 use std::time::Duration;
 
 use n_and_i::{Config, Registry};
+use n_and_i_lease_table_tests::damage::assert_hides_password;
 use n_and_i_postgres::{
     ConnectError, PostgresRegistry, PostgresStorage, parse_url, server_address,
 };
-use n_and_i_test_support::PostgresServer;
+use n_and_i_test_support::{FailsAt, PostgresServer, failing_pooler};
 use tempfile::TempDir;
 use tokio::time::timeout;
 
 use crate::Database;
+use crate::database::execute;
 
 const LIMIT: Duration = Duration::from_mins(1);
 
@@ -55,7 +58,7 @@ async fn a_worker_gets_its_lease_over_tls() {
         assert!(error.contains("certificate"), "{error}");
     }
     let error = connect(&url("sslmode=verify-full")).await.unwrap_err().to_string();
-    assert!(error.contains("set sslrootcert"), "{error}");
+    assert!(error.contains("set sslrootcert") && error.contains("ca-certificates"), "{error}");
 
     let registry = connect(&(root("require", "server.pem") + "&target_session_attrs=read-write"))
         .await
@@ -141,6 +144,40 @@ async fn the_database_parameter_of_other_drivers_is_ignored_with_a_warning() {
     assert!(!format!("{:?}", log.events()).contains("hunter2"));
 }
 
+#[tokio::test]
+async fn a_misplaced_password_that_the_server_quotes_is_hidden() {
+    let database = Database::new();
+    let url = database.url();
+    // The words that make this error permanent follow the password.
+    let pooler = failing_pooler(FailsAt::Login, "08P01", "db;pwd=a\"sesame is not allowed");
+    for (url, cause) in [
+        (format!("{url}&password=sesame"), "does not exist"),
+        (format!("{url};Pwd=a\"{}", "sesame".repeat(20)), "does not exist"),
+        (format!("{url}?user=me,password=sesame"), "role"),
+        (format!("{url}?options=-c%20work_mem=1MB;password=sesame"), "work_mem"),
+        (format!("postgres://127.0.0.1:{pooler}/db"), "db;pwd=..."),
+    ] {
+        let error = connect(&url).await.unwrap_err();
+        let message = error.to_string();
+        assert!(message.contains(cause) && message.contains("misplaced"), "{message}");
+        for error in std::iter::successors(Some(&error as &dyn Error), |&error| error.source()) {
+            assert_hides_password(&url, &format!("{error} {error:?}"));
+        }
+    }
+}
+
+#[tokio::test]
+async fn names_that_look_like_a_misplaced_password_still_connect() {
+    let database = Database::new();
+    let pool = database.pool(1);
+    let name = format!("{};pwd=x", database.name());
+    execute(&pool, &format!("CREATE DATABASE \"{name}\"")).await;
+    let url = format!("{};pwd=x?host=password=x&hostaddr=127.0.0.1", database.url());
+    let connected = connect(&url).await;
+    execute(&pool, &format!("DROP DATABASE \"{name}\" WITH (FORCE)")).await;
+    connected.unwrap();
+}
+
 fn assert_refused(url: &str, cause: &str) {
     let error = parse_url(url).expect_err(url);
     let text = format!("{error} {error:?}");
@@ -199,6 +236,7 @@ fn the_error_for_a_malformed_url_names_the_cause_but_not_the_password() {
         ("me:hunter2%ff@localhost/db", "UTF-8"),
         ("me:hunter2@localhost/d%00b", "NUL"),
         ("me:hunter2@localhost:99999/db", "invalid port"),
+        ("localhost;pwd=hunter2", "misplaced"),
         ("me:hunter2@/db", "empty host"),
         ("me:hunter2@/db?host=", "empty host"),
         ("me:x@/hunter2@/db?host=/run", "%2F"),

@@ -1,8 +1,8 @@
 //! PostgreSQL connections.
 
-use std::fmt;
+use std::{fmt, io};
 
-use n_and_i_postgres::{ConnectError, DatabaseUrl, PostgresRegistry, UrlError};
+use n_and_i_postgres::{ConnectError, DatabaseUrl, PostgresRegistry, UrlError, certificate_advice};
 use sqlx::{Error, PgConnection};
 use tokio::time::timeout;
 
@@ -46,19 +46,19 @@ impl Database {
         &self.url
     }
 
-    /// Host and port, or the path of a socket.
+    /// Host and port, or the path of a socket, for messages.
     pub(crate) fn address(&self) -> String {
-        self.url.address()
+        self.url.shown_address()
     }
 
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        self.address() == other.address() && self.url.database() == other.url.database()
+        self.url.address() == other.url.address() && self.url.database() == other.url.database()
     }
 
     /// Opens one connection. Unlike a pool, this reports why the server is unreachable.
     pub(crate) async fn connect(&self) -> Result<PgConnection, Error> {
         let connected = timeout(CONNECT_TIMEOUT, self.url.open_connection()).await;
-        connected.unwrap_or_else(|_| Err(Error::Io(std::io::ErrorKind::TimedOut.into())))
+        connected.map_err(|_| Error::Io(io::ErrorKind::TimedOut.into()))?.map_err(with_advice)
     }
 
     /// Creates a registry for this many workers. Waits for an unavailable server and creates
@@ -72,6 +72,17 @@ impl Database {
 impl fmt::Debug for Database {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Database").field(&self.address()).finish()
+    }
+}
+
+/// Adds the advice that workers give if the server's certificate is not trusted.
+fn with_advice(error: Error) -> Error {
+    let advice = certificate_advice(&error);
+    match error {
+        Error::Io(cause) if !advice.is_empty() => {
+            io::Error::new(cause.kind(), format!("{cause}{advice}")).into()
+        }
+        error => error,
     }
 }
 
@@ -104,6 +115,8 @@ mod tests {
         for other in ["me@/db?host=/b", "me@:1/db?host=/a", "me@localhost/db"] {
             assert!(!database.is_same(&at(other)), "{other}");
         }
+        // Messages show the same placeholder for these two.
+        assert!(!at("/db?host=/pwd=a").is_same(&at("/db?host=/pwd=b")));
     }
 
     #[test]

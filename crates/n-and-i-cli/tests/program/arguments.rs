@@ -19,6 +19,8 @@ fn wrong_arguments_are_usage_errors() {
         (&["demo"], &["--redis", "redis://:hunter2@host/x"], &["Invalid database number"]),
         (INSPECT, &["--redis", "redis://localhost:1?hunter2@localhost"], &["percent-encode"]),
         (INSPECT, &[REDIS], &["unexpected argument 'redis://...'"]),
+        (INSPECT, &["Host=db;Pwd=hunter2"], &["unexpected argument 'Host=db;Pwd=...'"]),
+        (INSPECT, &["--redis", "redis://localhost,password=hunter2"], &["misplaced"]),
         (INSPECT, &["a\nb"], &[r"'a\nb'"]),
         (&["completions"], &["tcsh"], &["'tcsh'", "bash, elvish, fish"]),
         (&["simulate"], &["--partitions", "70000"], &["'70000' for '--partitions", "0..=65536"]),

@@ -8,7 +8,8 @@ mod sentinels;
 
 use std::time::Duration;
 
-use n_and_i_test_support::{FaultProxy, RedisServer, eventually};
+use n_and_i_lease_table_tests::damage::assert_hides_password;
+use n_and_i_test_support::{FaultProxy, RedisServer, TestDatabase, eventually};
 use rustix::process::{Pid, test_kill_process};
 
 use crate::child::{Program, program};
@@ -97,5 +98,27 @@ fn a_worker_runs_on_a_server_that_refuses_ping() {
     });
     for worker in workers {
         worker.wait_for("working");
+    }
+}
+
+#[test]
+fn each_command_names_a_misplaced_password_without_showing_it() {
+    let server = RedisServer::start();
+    let database = TestDatabase::create();
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path().display();
+    for place in [
+        // A server that is no sentinel quotes the service's name in its error.
+        format!("--redis=redis+sentinel://127.0.0.1:{}/name,password=sesame", server.port()),
+        format!("--redis=redis+unix://{directory}/redis.sock&pass=sesame"),
+        format!("--postgres={};pwd=sesame", database.url()),
+        format!("--postgres=postgres:///db?host={directory};password=sesame"),
+    ] {
+        let worker = Program::run(&mut worker(&[&place, "-vv"]));
+        worker.wait_for_error("misplaced");
+        let (_, inspected) = run("inspect", &[&place, "-vvv", "--json"]);
+        assert!(inspected.contains("misplaced"), "{inspected}");
+        let (_, drained) = run("drain", &[&place, "-vvv", "a"]);
+        assert_hides_password(&place, &[worker.stderr().concat(), inspected, drained].concat());
     }
 }

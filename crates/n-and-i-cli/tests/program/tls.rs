@@ -1,6 +1,6 @@
-//! Redis behind TLS.
+//! Stores behind TLS.
 
-use n_and_i_test_support::{Port, RedisServer};
+use n_and_i_test_support::{Port, PostgresServer, RedisServer};
 
 use crate::child::{Program, program};
 
@@ -42,5 +42,24 @@ fn rediss_works_with_a_certificate_that_the_system_trusts() {
         assert_eq!(program.end().code(), Some(1));
         let output = [program.stdout(), program.stderr()].concat().join("\n");
         assert!(output.contains("SSL_CERT_FILE") && !output.contains("Redis runs"), "{output}");
+        assert!(output.contains("ca-certificates"), "{output}");
+    }
+}
+
+#[test]
+fn without_any_ca_certificate_each_command_on_postgres_suggests_installing_them() {
+    let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let key = certified.signing_key.serialize_pem();
+    let files = [("server.crt", &*certified.cert.pem()), ("server.key", &key)];
+    let server = PostgresServer::start_with_files(&["ssl=on"], &files);
+    let url = format!("{}?sslmode=verify-full", server.url("postgres"));
+    let exec = ["exec", "--name=x", "--interval=1s", "--partitions=4", "--", "true"];
+    for arguments in [&exec[..], &["inspect", "--name=x"], &["drain", "--name=x", "a"]] {
+        let mut command = program(arguments);
+        command.env("SSL_CERT_FILE", "/dev/null").env_remove("SSL_CERT_DIR");
+        let mut program = Program::run(command.env("N_AND_I_POSTGRES_URL", &url));
+        assert_eq!(program.end().code(), Some(1));
+        let output = [program.stdout(), program.stderr()].concat().join("\n");
+        assert!(output.contains("ca-certificates"), "{output}");
     }
 }

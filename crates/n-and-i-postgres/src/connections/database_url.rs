@@ -8,7 +8,8 @@ use sqlx::{Error, PgConnection};
 use super::tls;
 use crate::error::is_wrong_password;
 use crate::url::route::Route;
-use crate::url::{IgnoredParameter, ParsedUrl, Plus, UrlError, database_name, server_address};
+use crate::url::{IgnoredParameter, ParsedUrl, Plus, UrlError};
+use crate::url::{database_name, exact_address, server_address, shown_database};
 
 /// A checked URL of a database, which can open any number of connections.
 ///
@@ -42,6 +43,7 @@ use crate::url::{IgnoredParameter, ParsedUrl, Plus, UrlError, database_name, ser
 /// | `target_session_attrs=read-only` or `standby` | refused | workers only use a writable primary |
 /// | several hosts | refused | use one name that leads to the primary |
 /// | `#`, `/` or `?` in the password, `@` in the database | refused | write `%23`, `%2F`, `%3F` and `%40` |
+/// | `password=` or `pwd=` after a wrong separator, as in `/feeds&password=secret` | part of the name | messages hide it, but the server may log it. In a host name that must be resolved, it is refused |
 /// | an invalid value, an unreadable certificate file, an unknown parameter that sounds like security | refused | for `sslmode=no-verify`, write `require` |
 /// | `connect_timeout`, `keepalives*`, `tcp_user_timeout`, `client_encoding`, `fallback_application_name`, `load_balance_hosts`, `replication`, `max_protocol_version`, `ssl_max_protocol_version=TLSv1.2`, `sslcompression`, `sslkeylogfile`, `krbsrvname`, `gsslib`, `gssdelegation`, other drivers' tuning | ignored | they demand no security |
 /// | other drivers' `database`, `db` and `username` | ignored | the warning `URL parameter is ignored` reports one that differs from what is in effect. Stop all workers before you change the database |
@@ -96,6 +98,12 @@ impl DatabaseUrl {
 
     /// Returns `host:port`, or the path of a Unix socket.
     pub fn address(&self) -> String {
+        exact_address(&self.first_options)
+    }
+
+    /// Returns the address without a misplaced password, for the command line's messages.
+    #[doc(hidden)]
+    pub fn shown_address(&self) -> String {
         server_address(&self.first_options)
     }
 
@@ -171,6 +179,7 @@ impl DatabaseUrl {
 /// Omits the password.
 impl fmt::Debug for DatabaseUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("DatabaseUrl").field(&self.address()).field(&self.database()).finish()
+        let database = shown_database(&self.first_options);
+        f.debug_tuple("DatabaseUrl").field(&self.shown_address()).field(&database).finish()
     }
 }

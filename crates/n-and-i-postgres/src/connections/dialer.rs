@@ -14,6 +14,7 @@ use sqlx::{ConnectOptions, Connection, Error, PgConnection, PgPool};
 use super::template::Template;
 use super::tls;
 use crate::error::is_too_many_connections;
+use crate::misplaced_password::hide_in_reply;
 use crate::timeout::STEP;
 
 /// How long a handshake may take before a second connection looks for the cause.
@@ -95,7 +96,9 @@ async fn open(
     let diagnosis = async {
         Timer::after(DIAGNOSE_AFTER).await;
         match options.connect().await {
-            Err(full) if is_too_many_connections(&full) => *refusal.lock().await = Some(full),
+            Err(full) if is_too_many_connections(&full) => {
+                *refusal.lock().await = Some(hide_in_reply(full))
+            }
             second => second?.close().await?,
         }
         pending().await

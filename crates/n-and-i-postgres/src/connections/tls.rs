@@ -9,6 +9,7 @@ use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use sqlx::{ConnectOptions, Error, PgConnection};
 
 use crate::error::{code, text};
+use crate::misplaced_password::hide_in_reply;
 use crate::url::route::Route;
 use crate::{TARGET, server_address};
 
@@ -72,7 +73,7 @@ where
         }
         (opened, _) => opened,
     };
-    let error = match opened {
+    let error = match opened.map_err(hide_in_reply) {
         Err(error) if is_version_1(&error) => error,
         opened => return opened.map_err(with_remedy),
     };
@@ -84,7 +85,7 @@ where
         return Err(Error::Tls(format!("{CAUSE}: {REMEDY}").into()));
     }
     let address = server_address(&options);
-    match connect(options.ssl_mode(PgSslMode::Disable)).await {
+    match connect(options.ssl_mode(PgSslMode::Disable)).await.map_err(hide_in_reply) {
         Ok(connection) => {
             WARNING.call_once(|| {
                 tracing::warn!(target: TARGET, address, error = CAUSE, remedy = REMEDY, "PostgreSQL connection is not encrypted");

@@ -6,8 +6,9 @@
 use sqlx::postgres::PgConnectOptions;
 
 use super::settings::Settings;
-use super::{database_name, server_address};
+use super::{database_name, server_address, shown_database};
 use crate::TARGET;
+use crate::misplaced_password::hide_password;
 
 /// A parameter that asks for something else than what is in effect. No field shows its value.
 ///
@@ -36,12 +37,12 @@ pub(super) fn find(settings: &Settings, options: &PgConnectOptions) -> Vec<Ignor
         let name = &setting.name;
         let (effect, remedy) = match &*name.to_ascii_lowercase() {
             "db" | "database" if setting.value != database => (
-                format!("workers use the database {database:?}"),
+                format!("workers use the database {:?}", shown_database(options)),
                 "remove the parameter to keep this database, or write /NAME after the host and port. \
                  Stop all workers before you change the database, or tasks will have two owners",
             ),
             "username" if setting.value != user => (
-                format!("workers log in as {user:?}"),
+                format!("workers log in as {:?}", hide_password(user)),
                 "write user:password@ before the host, or remove the parameter",
             ),
             _ => continue,

@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use super::catalog::{self, PARAMETERS, Scope, Treatment};
 use super::error::{SettingOrigin, UrlError};
+use crate::misplaced_password::{self, hide_password};
 
 /// The value of one parameter. It has no `Debug`, because it may be a password.
 #[derive(Clone)]
@@ -62,7 +63,7 @@ impl Setting {
     /// Returns the error for this setting. `problem` continues a sentence that starts with its
     /// name.
     pub(super) fn refuse(&self, problem: &str) -> UrlError {
-        let name = self.name.clone();
+        let name = hide_password(&self.name);
         let problem = problem.to_owned();
         // Never quote a value from the URL: after a wrong escape, any value can be a part of the
         // password.
@@ -78,7 +79,8 @@ impl Setting {
         // or connection string where one value belongs.
         let name = self.name.to_lowercase();
         ["password", "secret", "key"].iter().any(|part| name.contains(part))
-            || ["-----", "://", "password="].iter().any(|part| self.value.contains(part))
+            || ["-----", "://"].iter().any(|part| self.value.contains(part))
+            || misplaced_password::is_in(&self.value)
     }
 
     /// Whether an empty value counts as none. An empty `sslmode` is invalid in libpq too, and an

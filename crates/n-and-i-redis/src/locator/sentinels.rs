@@ -20,6 +20,7 @@ use super::sentinel_url::SentinelUrl;
 use super::vote::{Answer, NoWinner, Vote};
 use super::{open, optional, sibling};
 use crate::error::{self, ConnectError};
+use crate::misplaced_password::hide_in_reply;
 use crate::runtime::{limited, timeout};
 
 /// How long to wait for a further sentinel once the vote is decided. Only a higher epoch can change
@@ -174,8 +175,9 @@ impl Sentinels {
         let mut connection = open_anonymously(sentinel, config).await?;
         authenticate(&mut connection, sentinel).await?;
         let service = &self.url.service;
-        let state = cmd("SENTINEL").arg("MASTER").arg(service).query_async(&mut connection).await?;
-        Ok((state, connection))
+        let state = cmd("SENTINEL").arg("MASTER").arg(service).query_async(&mut connection).await;
+        // A server that is no sentinel quotes the arguments of the unknown command.
+        Ok((state.map_err(hide_in_reply)?, connection))
     }
 
     /// Returns an address with the servers' credentials.

@@ -45,6 +45,40 @@ fn no_message_shows_a_password_that_is_a_parameter() {
 }
 
 #[test]
+fn no_message_shows_a_password_after_a_wrong_separator() {
+    let urls = [
+        "redis://host{}",
+        "redis://host:6379{}",
+        "redis://host/1{}",
+        "redis://host?protocol=resp3{}",
+        "redis+unix:///run/redis.sock{}",
+        "redis+sentinel://one,two{}/service",
+        "redis+sentinel://one/service{}",
+    ];
+    search(|damage| {
+        let url = damage.random.pick(&urls).replace("{}", &damage.misplaced_password());
+        assert_hides_password(&url, &shown(&url));
+    });
+}
+
+#[test]
+fn a_misplaced_password_is_named_and_refused_only_if_the_url_cannot_connect() {
+    for (url, can_connect) in [
+        ("redis://host,password=x", false),
+        ("redis://host:6379,password=x", false),
+        ("redis://:password=x@host", true),
+        ("redis+sentinel://one,two,password=x/service", true),
+        ("redis+sentinel://one/service,password=x", true),
+    ] {
+        assert_eq!(Locator::new(url).is_ok(), can_connect, "{url}");
+        assert!(shown(url).contains("misplaced"), "{}", shown(url));
+    }
+    for url in ["redis://:YQ==@host", "redis://host?password=x"] {
+        assert_eq!(Locator::new(url).unwrap().to_string(), "host:6379");
+    }
+}
+
+#[test]
 fn a_damaged_url_that_parses_equals_itself_and_differs_from_an_unrelated_url() {
     let other = Locator::new("redis://elsewhere.example:7001/9").unwrap();
     let mut urls: Vec<_> = URLS.iter().map(|(start, end)| format!("{start}a%2Fb@{end}")).collect();

@@ -1,0 +1,105 @@
+//! Keeps a password out of messages if a wrong separator has made it a part of a name.
+//!
+//! In `postgres://host/db&password=secret`, all that follows the slash is the database's name. Such
+//! a database can exist, so the URL must not be refused.
+
+use std::borrow::Cow;
+use std::error::Error as StdError;
+use std::fmt;
+
+use percent_encoding::percent_decode_str;
+use sqlx::error::{DatabaseError, ErrorKind};
+use sqlx::postgres::PgConnectOptions;
+use sqlx::{ConnectOptions, Error};
+
+/// Names the mistake and its remedy.
+pub(crate) const MISTAKE: &str =
+    "a password seems to be misplaced: write user:password@ before the host";
+
+/// Cuts a text short after `password=`, or after another driver's name for that parameter.
+///
+/// It is public for the command line, and no stable interface.
+pub fn hide_password(text: &str) -> String {
+    before_password(text).map_or_else(|| text.to_owned(), |shown| format!("{shown}=..."))
+}
+
+/// Returns whether a text, which may be percent-encoded, sets a password.
+pub(crate) fn is_in(text: &str) -> bool {
+    before_password(&percent_decode_str(text).decode_utf8_lossy()).is_some()
+}
+
+/// Returns the text up to the `=` after which a password starts, if it has one.
+fn before_password(text: &str) -> Option<&str> {
+    text.match_indices('=').map(|(index, _)| &text[..index]).find(|before| {
+        let name = before.trim_end().to_ascii_lowercase();
+        ["password", "passwd", "pass", "pwd"].iter().any(|key| name.ends_with(key))
+    })
+}
+
+/// Returns whether the host, the port and the database may all be parts of a password.
+///
+/// The credentials count too, because `host:5432;password=a@b/c` names the host `b`.
+pub(crate) fn may_be_in_address(options: &PgConnectOptions) -> bool {
+    // sqlx reveals the password only in a URL. It panics if the user or the host is invalid there,
+    // so replace both.
+    let url = options.clone().username("user").socket("/").to_url_lossy();
+    let socket = options.get_socket().and_then(|path| path.to_str());
+    let parts = [Some(options.get_username()), url.password(), Some(options.get_host()), socket];
+    parts.into_iter().flatten().any(is_in)
+}
+
+/// Hides a password that the server's error quotes, and names the mistake.
+pub(crate) fn hide_in_reply(error: Error) -> Error {
+    let Error::Database(reply) = error else { return error };
+    let Some(shown) = before_password(reply.message()) else { return Error::Database(reply) };
+    // Keep the end of a message such as `database "..." does not exist`. If the name is not in
+    // quotes, nothing shows where the password ends.
+    let rest = &reply.message()[shown.len()..];
+    let is_quoted = shown.matches('"').count() % 2 == 1;
+    let end = match rest.rfind('"') {
+        Some(last_quote) if is_quoted => &rest[last_quote..],
+        _ => "",
+    };
+    let message = format!("{shown}=...{end} ({MISTAKE})");
+    Error::Database(Box::new(Redacted { message, reply }))
+}
+
+/// A server's error with another message. Downcasting still yields the original.
+#[derive(thiserror::Error)]
+#[error("{message}")]
+struct Redacted {
+    message: String,
+    reply: Box<dyn DatabaseError>,
+}
+
+impl fmt::Debug for Redacted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Redacted").field(&self.code()).field(&self.message).finish()
+    }
+}
+
+impl DatabaseError for Redacted {
+    fn message(&self) -> &str {
+        &self.message
+    }
+
+    fn code(&self) -> Option<Cow<'_, str>> {
+        self.reply.code()
+    }
+
+    fn kind(&self) -> ErrorKind {
+        self.reply.kind()
+    }
+
+    fn as_error(&self) -> &(dyn StdError + Send + Sync + 'static) {
+        self.reply.as_error()
+    }
+
+    fn as_error_mut(&mut self) -> &mut (dyn StdError + Send + Sync + 'static) {
+        self.reply.as_error_mut()
+    }
+
+    fn into_error(self: Box<Self>) -> Box<dyn StdError + Send + Sync + 'static> {
+        self.reply.into_error()
+    }
+}

@@ -1,0 +1,40 @@
+//! Keeps a password out of messages if a wrong separator has made it a part of an address.
+//!
+//! Other clients take `host,password=secret`. In a URL, all of that is the name of a host, a
+//! service or a socket. Some such URLs connect, as when the password counts as one dead sentinel of
+//! three, so they must not be refused.
+
+use percent_encoding::percent_decode_str;
+use redis::RedisError;
+
+/// Names the mistake and its remedy.
+pub(crate) const MISTAKE: &str = "a password seems to be misplaced: write user:password@ before the host, or ?pass= after a socket";
+
+/// Returns whether a URL, or a part of one, sets a password before its parameters start.
+pub(crate) fn is_in(url: &str) -> bool {
+    let (address, _) = url.split_once('?').unwrap_or((url, ""));
+    before_password(&percent_decode_str(address).decode_utf8_lossy()).is_some()
+}
+
+/// Returns what messages show instead of an address.
+pub(crate) fn placeholder() -> String {
+    format!("a hidden address ({MISTAKE})")
+}
+
+/// Cuts a server's error short where it quotes a password.
+pub(crate) fn hide_in_reply(error: RedisError) -> RedisError {
+    match (error.code(), error.detail().and_then(before_password)) {
+        (Some(code), Some(shown)) => {
+            redis::make_extension_error(code.to_owned(), Some(format!("{shown}=...")))
+        }
+        _ => error,
+    }
+}
+
+/// Returns the text up to the `=` after which a password starts, if it has one.
+fn before_password(text: &str) -> Option<&str> {
+    text.match_indices('=').map(|(index, _)| &text[..index]).find(|before| {
+        let name = before.trim_end().to_ascii_lowercase();
+        ["password", "passwd", "pass", "pwd"].iter().any(|key| name.ends_with(key))
+    })
+}
