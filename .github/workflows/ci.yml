@@ -88,6 +88,8 @@ jobs:
           --package=n-and-i-{core,tokio,smol,async-std,redis,fred,postgres,tower,contract,sim}
       - name: Build and start the command
         run: cargo run --locked --package n-and-i-cli -- --version
+      - name: Build the examples
+        run: cargo build --locked --examples --package=n-and-i-{examples,tokio,sim}
 
   dependencies:
     name: cargo deny

@@ -15,7 +15,11 @@ async fn work() -> Result<(), Box<dyn Error>> {
     let url = env::var("REDIS_URL").unwrap_or("redis://127.0.0.1".into());
     let redis = RedisRegistry::connect(url).await?;
     let config = Config::new("feed-reader", Duration::from_secs(5))?;
-    let mut signals = Signals::new([Signal::Int, Signal::Term])?;
+    let mut signals = Signals::new([Signal::Int])?;
+    // Windows has only Ctrl-C, and registering any other signal fails there.
+    if cfg!(unix) {
+        signals.add_signals([Signal::Term])?;
+    }
     let mut peers = discover(redis, config).with_graceful_shutdown(async move {
         signals.next().await;
     });

@@ -198,6 +198,16 @@
 //!
 //! A connection on which another worker answers gets no further requests. With your own client and
 //! HTTP/2, that works only if the client is built on `hyper-util`'s.
+//!
+//! # Limits on Windows
+//!
+//! Forwarding is not tested on Windows, whose sockets differ in two ways:
+//!
+//! - Windows reports a refused connection only after about 2 s, which is longer than the layer
+//!   waits for a ping. So the layer can mistake a stopping owner for a frozen one, and abort the
+//!   quiet streams that this owner is still finishing.
+//! - Windows discards unread data when a connection is reset. If an owner answers before it has
+//!   read an upload, and then closes the connection, the caller may get 502 instead of that answer.
 
 mod address;
 mod attempts;

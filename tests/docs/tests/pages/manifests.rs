@@ -1,4 +1,5 @@
-//! Checks that the manifests skip no test, and that they allow the documented order of publishing.
+//! Checks that the manifests skip no test, keep the test kit out of examples on Windows, and allow
+//! the documented order of publishing.
 //!
 //! A manifest turns off the unit tests or doctests of a package that has none, because even an
 //! empty test program takes time to build. A test that is added there later would never run, and
@@ -66,8 +67,8 @@ fn no_doctest_is_turned_off() {
     assert_nothing_is_skipped("doctest = false", &["/// ```", "//! ```", "doc = include_str!"]);
 }
 
-/// Returns Cargo's metadata of each package that is published.
-fn published_packages() -> Vec<Value> {
+/// Returns Cargo's metadata of each package in the workspace.
+fn packages() -> Vec<Value> {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--no-deps", "--offline", "--format-version=1"])
         .current_dir(env!("CARGO_MANIFEST_DIR"))
@@ -75,8 +76,34 @@ fn published_packages() -> Vec<Value> {
         .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let metadata: Value = serde_json::from_slice(&output.stdout).unwrap();
-    let packages = metadata["packages"].as_array().unwrap();
-    packages.iter().filter(|package| package["publish"] != json!([])).cloned().collect()
+    metadata["packages"].as_array().unwrap().clone()
+}
+
+/// Cargo builds a package's dev-dependencies for its examples too, and the kit needs Unix.
+#[test]
+fn packages_with_examples_depend_on_the_test_kit_only_on_unix() {
+    let mut checked = 0;
+    for package in packages() {
+        let targets = package["targets"].as_array().unwrap();
+        let has_examples = targets.iter().any(|target| target["kind"] == json!(["example"]));
+        let manifest = Path::new(package["manifest_path"].as_str().unwrap());
+        let is_for_users = manifest.ancestors().nth(2).unwrap().ends_with("crates");
+        if !has_examples || !is_for_users {
+            continue;
+        }
+        for dependency in package["dependencies"].as_array().unwrap() {
+            if dependency["name"] == "n-and-i-test-support" {
+                assert_eq!(dependency["target"], "cfg(unix)", "in {}", manifest.display());
+                checked += 1;
+            }
+        }
+    }
+    assert!(checked > 0, "no package with examples depends on the test kit");
+}
+
+/// Returns Cargo's metadata of each package that is published.
+fn published_packages() -> Vec<Value> {
+    packages().into_iter().filter(|package| package["publish"] != json!([])).collect()
 }
 
 /// Returns the crates of the numbered list in the contributors' guide.
