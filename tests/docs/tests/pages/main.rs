@@ -11,5 +11,6 @@ mod manifests;
 mod monitoring;
 mod pool;
 mod programs;
+mod shell;
 mod sql;
 mod support;

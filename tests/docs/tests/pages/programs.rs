@@ -3,6 +3,8 @@
 use std::fs::{read_dir, read_to_string};
 use std::path::Path;
 
+use crate::support::quoted;
+
 #[test]
 fn programs_in_the_manual_match_the_examples() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
@@ -68,10 +70,11 @@ fn the_readme_of_the_examples_mentions_only_existing_examples_and_files() {
     let schema = line_after("psql \"$POSTGRES_URL\" -f ");
     assert!(root.join(schema).is_file(), "there is no {schema}");
 
-    let (first, others) = line_after("\nexample=").split_once("# or ").unwrap();
+    let choices = quoted(line_after("Set `example` to "));
+    let chosen = line_after("\nexample=");
     let client = line_after("\nclient=target/debug/examples/");
     let names = example_names();
-    for name in others.split(", ").chain([first.trim(), client]) {
+    for name in choices.iter().map(String::as_str).chain([chosen, client]) {
         assert!(names.iter().any(|known| known == name), "there is no example {name}");
     }
 }
