@@ -17,3 +17,8 @@ pub use postgres_server::PostgresServer;
 pub use proxy::FaultProxy;
 pub use redis_server::RedisServer;
 pub use sentinel::{Sentinel, SentinelSetup};
+
+/// Ends the panic about a missing server. Plain `cargo test` stops at the first package that fails,
+/// so it never reaches the core.
+const WITHOUT_A_SERVER: &str =
+    "To test the protocols without a server, run `cargo test -p n-and-i-core -p n-and-i-sim`";

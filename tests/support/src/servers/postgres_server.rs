@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use rustix::process::{Pid, Signal, getuid, kill_process};
 use tempfile::TempDir;
 
+use super::WITHOUT_A_SERVER;
 use super::port::Port;
 use crate::wait::eventually;
 
@@ -255,11 +256,14 @@ fn copy(source: &Path, destination: &Path) {
 pub(super) fn program(name: &str) -> Command {
     let Some(directory) = programs() else {
         panic!(
-            "there is no PostgreSQL server: install one of version 13 to 18 (on Debian the package postgresql), or set POSTGRES_BIN to the directory with postgres and initdb"
+            "there is no PostgreSQL server: install one of version 13 to 18 (on Debian the package postgresql), or set POSTGRES_BIN to the directory with postgres and initdb. {WITHOUT_A_SERVER}"
         );
     };
     let mut command = Command::new(directory.join(name));
     command.stdin(Stdio::null()).stdout(Stdio::null()).current_dir("/");
+    // If the environment names no locale, macOS starts a thread to look one up. PostgreSQL then
+    // exits with "postmaster became multithreaded during startup".
+    command.env("LC_ALL", "C");
     if getuid().is_root() {
         command.uid(NOBODY).gid(NOBODY);
     }
@@ -283,4 +287,16 @@ pub(super) fn run(mut command: Command) {
     let ended = ended.unwrap_or_else(|error| panic!("{command:?} does not run: {error}"));
     let said = String::from_utf8_lossy(&ended.stderr);
     assert!(ended.status.success(), "{command:?} failed: {said}");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_server_gets_a_locale_even_if_the_tests_have_none() {
+        let server = program("postgres");
+        let locale = server.get_envs().find(|(name, _)| *name == "LC_ALL");
+        assert_eq!(locale.and_then(|(_, value)| value), Some("C".as_ref()));
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::env;
 use std::ffi::OsString;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -9,6 +10,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
+use super::WITHOUT_A_SERVER;
 use super::port::Port;
 use crate::wait::eventually;
 
@@ -154,7 +156,7 @@ impl RedisServer {
             .stdin(Stdio::null())
             .stdout(log)
             .spawn();
-        let mut child = child.unwrap_or_else(|error| panic!("{}: {error}", no_server()));
+        let mut child = child.unwrap_or_else(|error| panic!("{}", no_server(&error)));
         let up = eventually("redis-server starts or ends", || {
             if matches!(child.try_wait(), Ok(Some(_))) {
                 return Some(false);
@@ -204,9 +206,23 @@ pub(crate) fn program() -> OsString {
     env::var_os("REDIS_SERVER").unwrap_or_else(|| "redis-server".into())
 }
 
-pub(crate) fn no_server() -> String {
+pub(crate) fn no_server(error: &io::Error) -> String {
     format!(
-        "cannot run {}: install Redis 6.2 or later, or set REDIS_SERVER to the path of a redis-server",
+        "cannot run {}: {error}. Install Redis 6.2 or later, or set REDIS_SERVER to the path of a redis-server. {WITHOUT_A_SERVER}",
         program().display()
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_panic_without_a_server_names_the_same_command_as_the_readme() {
+        let message = no_server(&io::ErrorKind::NotFound.into());
+        let command = message.split('`').nth(1).expect("the message names a command");
+        let readme = concat!(env!("CARGO_MANIFEST_DIR"), "/../../README.md");
+        let readme = std::fs::read_to_string(readme).unwrap();
+        assert!(readme.contains(&format!("`{command}`")), "README.md lacks `{command}`");
+    }
 }

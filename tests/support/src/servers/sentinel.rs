@@ -271,7 +271,7 @@ impl Sentinel {
             .stdin(Stdio::null())
             .stdout(log)
             .spawn();
-        let child = child.unwrap_or_else(|error| panic!("{}: {error}", no_server()));
+        let child = child.unwrap_or_else(|error| panic!("{}", no_server(&error)));
         let mut sentinel = Self { child, port, _directory: directory };
         eventually("the sentinel starts or ends", || {
             if matches!(sentinel.child.try_wait(), Ok(Some(_))) {
