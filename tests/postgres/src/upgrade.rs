@@ -22,7 +22,7 @@ const SCHEMA_869F397: &str = include_str!("../../released/schema/869f397.sql");
 /// `bbe39788` released the same schema, byte for byte.
 const SCHEMA_E2BE5B0: &str = include_str!("../../released/schema/e2be5b0.sql");
 const SCHEMA_BB351FDB: &str = include_str!("../../released/schema/bb351fdb.sql");
-/// `b2d9f061`, `0d7ad4a9` and `2e2fd77b` released the same schema, byte for byte.
+/// `b2d9f061`, `0d7ad4a9`, `2e2fd77b` and `72483f01` released the same schema, byte for byte.
 const SCHEMA_BD156259: &str = include_str!("../../released/schema/bd156259.sql");
 const WARNING: &str = "PostgreSQL schema is outdated";
 

@@ -49,7 +49,7 @@ const OF_BBE39788: Release =
     Release { pairs_script: PAIRS_BBE39788, writes_receipts: true, ..OF_E2BE5B0 };
 const OF_BB351FDB: Release =
     Release { lease_script: LEASES_BB351FDB, view_script: VIEW_BB351FDB, ..OF_BBE39788 };
-/// `b2d9f061`, `0d7ad4a9` and `2e2fd77b` released the same scripts, byte for byte.
+/// `b2d9f061`, `0d7ad4a9`, `2e2fd77b` and `72483f01` released the same scripts, byte for byte.
 const OF_BD156259: Release = Release { lease_script: LEASES_BD156259, ..OF_BB351FDB };
 
 /// A registry that runs the released scripts.
