@@ -3,6 +3,7 @@
 //! By default, each message appears at most once per [`PERIOD`], so that many workers with the same
 //! problem do not flood the terminal. While the terminal UI is active, lines are buffered.
 
+mod fields;
 pub(crate) mod store_failures;
 
 use std::collections::HashMap;
@@ -40,6 +41,7 @@ pub(crate) fn start(verbosity: u8) {
     };
     let lines = tracing_subscriber::fmt::layer()
         .with_ansi(false)
+        .fmt_fields(fields::WithoutAdvice)
         .with_writer(|| Output)
         .and_then(store_failures::Recorder)
         .with_filter(Throttle { exempt: asked.clone(), ..Throttle::default() })

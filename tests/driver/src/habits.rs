@@ -1,7 +1,9 @@
 //! The loops that people write by habit are exclusive, or say what is wrong.
 
 mod clones;
+mod cut_short;
 mod idle;
+mod late;
 mod styles;
 
 use n_and_i_test_support::Server;

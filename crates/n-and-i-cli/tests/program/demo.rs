@@ -61,6 +61,8 @@ fn check(mut program: Program) {
     let lines = program.stdout();
     // On a busy machine a lease may end early, and the log says so.
     assert_eq!(code, Some(0), "{lines:#?} {:#?}", program.stderr());
+    let log = program.stderr().join("\n");
+    assert!(!log.contains("shutdown was cut short"), "{log}");
 
     // Finds the next line that contains the text.
     let find = |after: usize, text: &str| {

@@ -1,14 +1,18 @@
 //! Slips in the set-up of `exec`, and in that of its image.
 
+use std::thread;
+use std::time::Duration;
+
 use n_and_i_test_support::RedisServer;
 use rustix::process::Signal;
 
 use crate::child::Program;
 use crate::exec::faults::{children, worker};
 use crate::exec::timing::{LONG_INTERVAL, vacant_server};
-use crate::exec::{DRAINS, send, shell, start_shell};
+use crate::exec::{DRAINS, GOES_ON, send, shell, start_shell};
 
 const INHERITS: &str = "program inherits variables of the other way of sharing";
+const CUT_SHORT: &str = "shutdown was cut short";
 const STRAY: &str = "name or prefix has stray characters";
 
 fn lines_with(worker: &Program, text: &str) -> Vec<String> {
@@ -70,8 +74,29 @@ fn a_healthy_rollout_logs_no_misconfiguration_warning() {
         old.signal(Signal::TERM);
         old.end();
         new.wait_for("started");
-        for slip in [INHERITS, STRAY, "interval is very long", "work returned early"] {
+        for slip in [
+            INHERITS,
+            STRAY,
+            CUT_SHORT,
+            "change was read late",
+            "interval is very long",
+            "work returned early",
+        ] {
             assert_eq!([lines_with(&old, slip), lines_with(&new, slip)].concat(), [""; 0]);
         }
     }
+}
+
+#[test]
+fn a_forced_stop_warns_without_advice_on_rust_code() {
+    let server = vacant_server();
+    let worker = start_shell(&server, LONG_INTERVAL, &["--partitions=1"], GOES_ON);
+    worker.wait_for("started");
+    worker.signal(Signal::TERM);
+    worker.wait_for("asked");
+    // Two signals within 100 ms count as one.
+    thread::sleep(Duration::from_millis(200));
+    worker.signal(Signal::TERM);
+    let warning = worker.wait_for_error(CUT_SHORT);
+    assert!(warning.ends_with(r#"cut short group="x""#), "{warning}");
 }
