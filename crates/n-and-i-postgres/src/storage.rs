@@ -66,6 +66,7 @@ const ROW_LOCK_BACKOFF: Duration = Duration::from_millis(10);
 /// | A row's JSON does not fit the type | its load fails, and the row stays as it is |
 /// | A row was deleted or has another version | its save is a conflict |
 /// | The table is locked, or a statement is slow | the server cancels the statement after 4 s |
+/// | A query for many large values times out | the loads whose rows have arrived succeed |
 /// | A save is cancelled while it commits | it may be stored |
 /// | Commits wait, as for a synchronous standby that is down | six statements keep their sessions, and may be stored. Later saves are rejected, and loads go on |
 /// | A connection is silent | it is closed after 5 s, together with the idle ones |

@@ -6,6 +6,7 @@ mod health;
 mod logins;
 mod logs;
 mod overload;
+mod partial_replies;
 mod procedures;
 mod tables;
 

@@ -1,0 +1,59 @@
+//! Statements that time out after rows have arrived.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use n_and_i::{SaveError, Storage};
+use n_and_i_postgres::PostgresStorage;
+
+use super::{counters, save, sum, through_proxy};
+use crate::{Database, execute};
+
+#[tokio::test]
+async fn a_batch_of_loads_that_times_out_gives_each_arrived_row_to_its_own_key() {
+    const STALLED: i64 = 5;
+    let database = Database::new();
+    let (proxy, proxied) = through_proxy(&database);
+    let storage = PostgresStorage::<i64, String>::connect(&proxied, "texts").await.unwrap();
+    // Only odd keys have rows. The proxy recognizes a lease answer by the word "ok", so the reply
+    // stalls in the middle of one value. The padding keeps earlier rows out of the delayed chunk.
+    let fill = format!(
+        "INSERT INTO texts SELECT key, 100 + key, to_json(key::text)
+            FROM generate_series(1, 40, 2) AS key;
+        UPDATE texts SET value = to_json(repeat('-', 10000) || 'ok ok ') WHERE key = {STALLED}"
+    );
+    execute(&database.pool(1), &fill).await;
+    proxy.delay_lease_answers(Duration::from_mins(3));
+
+    // The first loads run alone, and the others share a query. Its order is not the table's.
+    let loads = (0..40).rev().map(async |key| (key, storage.load(&key).await));
+    for (key, loaded) in join_all(loads).await {
+        if key <= STALLED {
+            let error = loaded.unwrap_err().to_string();
+            assert!(error.contains("no reply within 5s"), "key {key}: {error}");
+        } else if key % 2 == 1 {
+            assert_eq!(loaded.unwrap(), (key.to_string(), Some(100 + key)));
+        } else {
+            assert_eq!(loaded.unwrap(), (String::new(), None), "key {key}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_save_whose_row_has_arrived_does_not_count_as_committed() {
+    let (database, pool, storage) = counters().await;
+    // A deferred trigger runs between the result rows and the commit. Its notice makes the server
+    // flush those rows to the client.
+    let hang_before_commit = "CREATE FUNCTION hang() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            RAISE NOTICE 'flush';
+            PERFORM pg_sleep(600);
+        END $$;
+        CREATE CONSTRAINT TRIGGER hang AFTER INSERT ON counters INITIALLY DEFERRED
+            FOR EACH ROW EXECUTE FUNCTION hang()";
+    execute(&pool, hang_before_commit).await;
+
+    let saved = save(&storage, 7, 1, None).await;
+    assert!(matches!(saved, Err(SaveError::Unknown(_))), "{saved:?}");
+    assert_eq!(sum(&pool).await, "0");
+    database.end_sessions().await;
+}
