@@ -1,4 +1,4 @@
-//! A connection pool in which no wait is endless. sqlx's default pool has none of these limits.
+//! A connection pool with timeouts on queries and pings. sqlx's default pool has none of them.
 
 use std::io;
 use std::time::Duration;
@@ -14,7 +14,9 @@ use tokio::time::timeout;
 /// Behind PgBouncer in transaction mode, set these with `ALTER ROLE` instead.
 const SERVER_TIMEOUTS: &str = "SET lock_timeout = '1s'; SET statement_timeout = '5s';
     SET idle_in_transaction_session_timeout = '5s'";
-const PING_TIMEOUT: Duration = Duration::from_secs(1);
+/// Longer than `statement_timeout`, because a ping waits behind an abandoned query. If the pool
+/// replaced that connection sooner, such queries would pile up on the server.
+const PING_TIMEOUT: Duration = Duration::from_secs(6);
 
 pub(crate) fn connect_lazy(url: &str) -> Result<PgPool, UrlError> {
     let options = PgPoolOptions::new()

@@ -1,13 +1,12 @@
 use std::{io, time::Duration};
 
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
-use sqlx::{Connection, Executor, PgConnection, PgPool};
+use sqlx::{Connection, PgConnection, PgPool};
 
+/// Set `client_connection_check_interval` on the role first, or abandoned queries can fill the
+/// server's `max_connections`.
 pub fn pool(options: PgConnectOptions) -> PgPool {
     PgPoolOptions::new()
-        .after_connect(|connection, _| {
-            Box::pin(async { connection.execute("SET statement_timeout = '5s'").await.map(drop) })
-        })
         .test_before_acquire(false)
         .before_acquire(|connection, _| Box::pin(ping(connection)))
         .after_release(|connection, _| Box::pin(ping(connection)))
@@ -16,7 +15,7 @@ pub fn pool(options: PgConnectOptions) -> PgPool {
 
 /// On an error, the pool closes the connection.
 async fn ping(connection: &mut PgConnection) -> sqlx::Result<bool> {
-    let answer = tokio::time::timeout(Duration::from_secs(1), connection.ping()).await;
+    let answer = tokio::time::timeout(Duration::from_secs(5), connection.ping()).await;
     answer.map_err(io::Error::from)??;
     Ok(true)
 }
