@@ -97,7 +97,7 @@ async fn open(
         Timer::after(DIAGNOSE_AFTER).await;
         match options.connect().await {
             Err(full) if is_too_many_connections(&full) => {
-                *refusal.lock().await = Some(hide_in_reply(full))
+                *refusal.lock().await = Some(hide_in_reply(full));
             }
             second => second?.close().await?,
         }
