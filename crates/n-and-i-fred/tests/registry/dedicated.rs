@@ -52,10 +52,8 @@ async fn a_temporary_client_recreates_the_group_on_an_empty_replacement_server()
     assert_eq!(new.command::<u64>(&["DBSIZE"]), 1);
 }
 
-#[tokio::test]
-async fn a_temporary_client_takes_over_while_a_reconnect_hangs() {
-    let server = RedisServer::start();
-    let proxy = FaultProxy::start(server.port());
+/// Returns a client whose attempt to reconnect hangs, and its registry. New connections work.
+async fn stuck_reconnecting(server: &RedisServer, proxy: &FaultProxy) -> (Client, FredRegistry) {
     let mut builder = builder(proxy.port());
     builder.with_connection_config(|config| {
         config.connection_timeout = HOUR;
@@ -69,10 +67,40 @@ async fn a_temporary_client_takes_over_while_a_reconnect_hangs() {
     eventually_async("the client reconnects", || (proxy.connections() > opened).then_some(()))
         .await;
     proxy.silence_new(false);
+    (client, registry)
+}
+
+#[tokio::test]
+async fn a_temporary_client_takes_over_while_a_reconnect_hangs() {
+    let server = RedisServer::start();
+    let proxy = FaultProxy::start(server.port());
+    let (client, registry) = stuck_reconnecting(&server, &proxy).await;
 
     let answer = ask_for_era(&registry).await;
     assert!(matches!(answer, Ok(Answer::NewEra { .. })), "{answer:?}");
     assert_eq!(client.state(), ClientState::Connecting);
+}
+
+#[tokio::test]
+async fn successive_calls_share_a_temporary_client_which_closes_after_a_quarter_interval() {
+    let server = RedisServer::start();
+    let proxy = FaultProxy::start(server.port());
+    let (_client, registry) = stuck_reconnecting(&server, &proxy).await;
+    let interval = Duration::from_secs(600);
+
+    // The first registration takes two calls, because the server does not know the script yet.
+    let opened = proxy.connections();
+    for _ in 0..2 {
+        register(&registry, &group(interval)).await.unwrap();
+    }
+    assert_eq!(proxy.connections() - opened, 1);
+
+    let is_copy_open = || server.command::<String>(&["CLIENT", "LIST"]).contains("cmd=eval");
+    assert!(is_copy_open());
+    tokio::time::pause();
+    tokio::time::advance(interval / 4).await;
+    tokio::time::resume();
+    eventually_async("the copy closes", || (!is_copy_open()).then_some(())).await;
 }
 
 #[tokio::test]
