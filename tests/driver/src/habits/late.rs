@@ -31,7 +31,7 @@ async fn consume<S>(mut peers: Peers<S>, round: Round) {
         let mut ticks = interval(PERIOD);
         while lease.is_live() {
             match round {
-                Round::Pause => _ = lease.pause(PERIOD).await,
+                Round::Pause => lease.pause(PERIOD).await,
                 Round::Tick => _ = ticks.tick().await,
                 Round::Batch => pass(45.0).await,
             }
