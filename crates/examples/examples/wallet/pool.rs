@@ -14,9 +14,11 @@ use tokio::time::timeout;
 /// Behind PgBouncer in transaction mode, set these with `ALTER ROLE` instead.
 const SERVER_TIMEOUTS: &str = "SET lock_timeout = '1s'; SET statement_timeout = '5s';
     SET idle_in_transaction_session_timeout = '5s'";
-/// Longer than `statement_timeout`, because a ping waits behind an abandoned query. If the pool
+/// Short, because after a failover each silent connection delays one call by this much.
+const IDLE_PING_TIMEOUT: Duration = Duration::from_secs(1);
+/// Longer than `statement_timeout`, because this ping waits behind an abandoned query. If the pool
 /// replaced that connection sooner, such queries would pile up on the server.
-const PING_TIMEOUT: Duration = Duration::from_secs(6);
+const RELEASE_PING_TIMEOUT: Duration = Duration::from_secs(6);
 
 pub(crate) fn connect_lazy(url: &str) -> Result<PgPool, UrlError> {
     let options = PgPoolOptions::new()
@@ -26,13 +28,13 @@ pub(crate) fn connect_lazy(url: &str) -> Result<PgPool, UrlError> {
         // sqlx pings a connection when it is taken and when it comes back, without a timeout. A
         // silent connection would keep its slot for ever.
         .test_before_acquire(false)
-        .before_acquire(|connection, _| Box::pin(ping(connection)))
-        .after_release(|connection, _| Box::pin(ping(connection)));
+        .before_acquire(|connection, _| Box::pin(ping(connection, IDLE_PING_TIMEOUT)))
+        .after_release(|connection, _| Box::pin(ping(connection, RELEASE_PING_TIMEOUT)));
     Ok(options.connect_lazy_with(parse_url(url)?))
 }
 
 /// Fails if the connection is silent. On an error, the pool closes it without another message.
-async fn ping(connection: &mut PgConnection) -> sqlx::Result<bool> {
-    timeout(PING_TIMEOUT, connection.ping()).await.map_err(io::Error::from)??;
+async fn ping(connection: &mut PgConnection, limit: Duration) -> sqlx::Result<bool> {
+    timeout(limit, connection.ping()).await.map_err(io::Error::from)??;
     Ok(true)
 }

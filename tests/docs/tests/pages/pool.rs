@@ -1,6 +1,4 @@
 //! The pool and the role settings that the page on PostgreSQL advises, beside sqlx's default pool.
-//!
-//! These tests need PostgreSQL 14 or later.
 
 #[expect(unreachable_pub, reason = "it is the text of the page")]
 mod snippet;
@@ -48,7 +46,8 @@ impl Service {
         let start = format!("ALTER ROLE worker SET {setting} ");
         let sql = PAGE.lines().find(|line| line.starts_with(&start)).expect(&start);
         let sql = sql.replace("worker", service.database.name());
-        service.admin.execute(AssertSqlSafe(sql)).await.unwrap();
+        let altered = service.admin.execute(AssertSqlSafe(sql)).await;
+        altered.expect("this test needs PostgreSQL 14, or 15 outside Linux: set POSTGRES_BIN");
         service
     }
 
@@ -113,6 +112,12 @@ async fn acquire_all(pool: &PgPool) -> Vec<PoolConnection<Postgres>> {
     connections
 }
 
+async fn fill_with_idle_connections(pool: &PgPool) {
+    drop(acquire_all(pool).await);
+    let are_idle = || (pool.num_idle() == pool.size() as usize).then_some(());
+    eventually_async("all connections are back", are_idle).await;
+}
+
 /// Asserts that the pool yields no connection for longer than the advised ping may take.
 async fn assert_stuck(pool: &PgPool) {
     timeout(Duration::from_secs(6), pool.acquire()).await.unwrap_err();
@@ -128,15 +133,31 @@ async fn only_the_advised_pool_gets_past_idle_connections_that_are_silent() {
     let service = Service::with(CONNECTION_CHECK).await;
     let advised = service.advised_pool();
     let default = service.default_pool();
-    for pool in [&advised, &default] {
-        drop(acquire_all(pool).await);
-        let are_idle = || (pool.num_idle() == pool.size() as usize).then_some(());
-        eventually_async("all connections are back", are_idle).await;
-    }
+    fill_with_idle_connections(&advised).await;
+    fill_with_idle_connections(&default).await;
 
     service.proxy.silence();
     let (result, ()) = tokio::join!(advised.execute("SELECT 1"), assert_stuck(&default));
     result.unwrap();
+}
+
+/// A caller that runs one query at a time meets each of the silent connections in turn.
+#[tokio::test]
+async fn silent_idle_connections_do_not_use_up_a_query_timeout_of_4_seconds() {
+    let service = Service::with(CONNECTION_CHECK).await;
+    for pool in [service.advised_pool(), wallet::connect_lazy(&service.url()).unwrap()] {
+        fill_with_idle_connections(&pool).await;
+        service.proxy.silence();
+        // A busy machine can delay some of these queries, but a long ping fails them all.
+        let mut successes = 0;
+        for _ in 0..4 {
+            if let Ok(result) = timeout(Duration::from_secs(4), pool.execute("SELECT 1")).await {
+                result.unwrap();
+                successes += 1;
+            }
+        }
+        assert!(successes > 0);
+    }
 }
 
 #[tokio::test]

@@ -8,14 +8,15 @@ use sqlx::{Connection, PgConnection, PgPool};
 pub fn pool(options: PgConnectOptions) -> PgPool {
     PgPoolOptions::new()
         .test_before_acquire(false)
-        .before_acquire(|connection, _| Box::pin(ping(connection)))
-        .after_release(|connection, _| Box::pin(ping(connection)))
+        .before_acquire(|connection, _| Box::pin(ping(connection, Duration::from_secs(1))))
+        // This ping may have to wait for the end of an abandoned query.
+        .after_release(|connection, _| Box::pin(ping(connection, Duration::from_secs(5))))
         .connect_lazy_with(options)
 }
 
 /// On an error, the pool closes the connection.
-async fn ping(connection: &mut PgConnection) -> sqlx::Result<bool> {
-    let answer = tokio::time::timeout(Duration::from_secs(5), connection.ping()).await;
+async fn ping(connection: &mut PgConnection, limit: Duration) -> sqlx::Result<bool> {
+    let answer = tokio::time::timeout(limit, connection.ping()).await;
     answer.map_err(io::Error::from)??;
     Ok(true)
 }
