@@ -37,6 +37,7 @@ pub struct Link<R = MemoryRegistry> {
 #[derive(Default)]
 struct State {
     is_cut: bool,
+    is_silent: bool,
     has_hand_offs: bool,
     /// Overrides the latency of lease requests for a while.
     spell: Option<Duration>,
@@ -153,6 +154,14 @@ impl<R: Clone> Link<R> {
         self.restore();
     }
 
+    /// Lets `seconds` pass, in which each new registration or lease request is lost without an
+    /// answer.
+    pub async fn silence_for(&self, seconds: f64) {
+        self.state().is_silent = true;
+        self.server.clock.delay(Duration::from_secs_f64(seconds)).await;
+        self.state().is_silent = false;
+    }
+
     /// Lets `seconds` pass, in which each new lease request takes `latency` seconds to arrive.
     pub async fn slow_for(&self, seconds: f64, latency: f64) {
         self.state().spell = Some(Duration::from_secs_f64(latency));
@@ -243,7 +252,8 @@ impl<R: Registry + Clone> Registry for Link<R> {
             let at = self.server.clock.reading();
             state.calls.push(Call { at, stamp: request.stamp(), not_after: request.not_after() });
             state.group = Some(request.group().clone());
-            (state.plan.pop_front(), Arc::clone(&state.waiting))
+            let fault = if state.is_silent { Some(Fault::Hang) } else { state.plan.pop_front() };
+            (fault, Arc::clone(&state.waiting))
         };
         let count = async { self.target()?.register(request).await };
         let refused = || Err(RegistrationError::NotExecuted("refused".into()));
@@ -284,6 +294,9 @@ impl<R: Registry + Clone> Registry for Link<R> {
         group: &Group,
         request: partitions::Request,
     ) -> Result<Answer, RegistrationError> {
+        if self.state().is_silent {
+            return pending().await;
+        }
         let spell = self.state().spell;
         if let Some(latency) = spell.or(self.lease_latency) {
             self.server.clock.delay(latency).await;

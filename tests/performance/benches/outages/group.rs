@@ -17,7 +17,7 @@ const PARTITIONS: usize = 12;
 /// The time between the starts of a group's workers. Together they span the renewal period of a
 /// quarter interval, so that the outage meets each at another moment.
 const STAGGER: Duration = Duration::from_millis(417);
-const SAMPLING_PERIOD: Duration = Duration::from_millis(20);
+const SAMPLING_PERIOD: Duration = Duration::from_millis(50);
 
 pub(crate) struct Group {
     ledger: Ledger,

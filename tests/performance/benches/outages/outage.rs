@@ -7,6 +7,9 @@ use n_and_i_test_support::FaultProxy;
 
 use crate::server::{Address, Server};
 
+/// A time to connect that every client allows: the lowest limit is a quarter of the interval.
+const SLOW_CONNECT: Duration = Duration::from_millis(900);
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Outage {
     Restart,
@@ -16,16 +19,19 @@ pub(crate) enum Outage {
     SilentThenEmpty,
     /// Afterwards, the address leads to a promoted replica.
     AttemptsHang,
+    /// Like `AttemptsHang`, but each later attempt takes [`SLOW_CONNECT`].
+    AttemptsHangThenSlow,
 }
 
 impl Outage {
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::Restart,
         Self::Stall,
         Self::BackEmpty,
         Self::SilentThenReplica,
         Self::SilentThenEmpty,
         Self::AttemptsHang,
+        Self::AttemptsHangThenSlow,
     ];
 
     pub(crate) fn title(self) -> &'static str {
@@ -36,6 +42,7 @@ impl Outage {
             Self::SilentThenReplica => "old connections stay silent, and a replica is promoted",
             Self::SilentThenEmpty => "old connections stay silent, and the new server is empty",
             Self::AttemptsHang => "connections are reset, and attempts in the outage never end",
+            Self::AttemptsHangThenSlow => "the same, and connecting then takes 0.9 s",
         }
     }
 }
@@ -55,7 +62,9 @@ impl<S: Server> Site<S> {
         let mut server = S::start();
         let successor = match outage {
             Outage::Restart | Outage::Stall | Outage::BackEmpty => None,
-            Outage::SilentThenReplica | Outage::AttemptsHang => Some(server.start_replica()),
+            Outage::SilentThenReplica | Outage::AttemptsHang | Outage::AttemptsHangThenSlow => {
+                Some(server.start_replica())
+            }
             Outage::SilentThenEmpty => Some(S::start()),
         };
         let proxy = FaultProxy::start(server.port());
@@ -69,12 +78,15 @@ impl<S: Server> Site<S> {
         &self.address
     }
 
-    /// Runs the outage, and returns when it has ended.
-    pub(crate) fn suffer(&mut self, length: Duration) {
-        let end = Instant::now() + length;
+    /// Runs the outage, and returns its true length. A stopped server is only launched after
+    /// `length`, so its start-up and crash recovery prolong the outage.
+    pub(crate) fn suffer(&mut self, length: Duration) -> Duration {
+        let began = Instant::now();
+        let end = began + length;
         self.begin();
         sleep(end.checked_duration_since(Instant::now()).expect("the servers are ready in time"));
         self.end();
+        began.elapsed()
     }
 
     fn begin(&mut self) {
@@ -89,7 +101,7 @@ impl<S: Server> Site<S> {
                 self.move_address();
                 self.proxy.silence();
             }
-            Outage::AttemptsHang => {
+            Outage::AttemptsHang | Outage::AttemptsHangThenSlow => {
                 self.proxy.silence_new(true);
                 self.move_address();
                 self.server.crash();
@@ -113,6 +125,10 @@ impl<S: Server> Site<S> {
                 self.proxy.stall(false);
             }
             Outage::AttemptsHang => self.proxy.silence_new(false),
+            Outage::AttemptsHangThenSlow => {
+                self.proxy.delay_new(SLOW_CONNECT);
+                self.proxy.silence_new(false);
+            }
         }
     }
 }
