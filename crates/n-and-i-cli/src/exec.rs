@@ -25,6 +25,7 @@ mod limits;
 mod lines;
 mod link;
 mod load;
+mod metrics;
 mod place;
 mod processes;
 mod program;
@@ -36,6 +37,7 @@ mod worker;
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write};
+use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{ExitCode, ExitStatus};
@@ -71,6 +73,7 @@ pub(crate) struct Exec {
     pub(crate) balances_load: bool,
     pub(crate) place: Place,
     pub(crate) readiness: Readiness,
+    pub(crate) metrics_address: Option<SocketAddr>,
     pub(crate) stop: Signal,
     pub(crate) restart: Restart,
     /// The program and its arguments.
@@ -122,7 +125,7 @@ pub(crate) async fn run(exec: Exec) -> io::Result<ExitCode> {
         if let Some((code, why)) = missing(&exec.words[0]) {
             return Ok(refuse(&exec.words[0], why, code));
         }
-        limits::warn(&exec.group);
+        limits::warn(&exec);
         inherited::warn(&exec.group);
         return supervisor::run(exec.restart, &files).await;
     };
@@ -132,6 +135,9 @@ pub(crate) async fn run(exec: Exec) -> io::Result<ExitCode> {
         return keeper::run(&exec, config).await;
     }
     let files = Files::inherit(&exec);
+    if let Some(address) = exec.metrics_address {
+        metrics::serve(address, exec.group.group())?;
+    }
     tokio::select! {
         biased;
         result = run_worker(&exec, &files) => result,

@@ -27,7 +27,7 @@ use crate::exec::load::{LOAD_FILE, LoadFile};
 use crate::exec::processes::{KILL_RETRY_DELAY, Processes};
 use crate::exec::program::End;
 use crate::exec::worker::forward_stop_requests;
-use crate::exec::{Exec, KEEPER, Restart, conclude, progress};
+use crate::exec::{Exec, KEEPER, Restart, conclude, metrics, progress};
 
 /// Runs one program per partition until the supervisor requests a shutdown or a program exits
 /// permanently.
@@ -135,8 +135,11 @@ impl Keepers<'_> {
         self.clear_orphans().await;
         drop(turn);
         let is_wanted = !self.is_stopping.get() && partition.is_live();
-        let end =
-            if is_wanted { self.run(&partition).await.map_err(explain_keeper) } else { Ok(None) };
+        let end = if is_wanted {
+            self.run(&partition).await.map_err(|error| explain_keeper(error, self.exec))
+        } else {
+            Ok(None)
+        };
         self.clear_orphans().await;
         if let Some(end) = end?
             && !self.is_stopping.get()
@@ -210,7 +213,10 @@ impl Keepers<'_> {
                     let Ok(Some(word)) = word else { break };
                     match serde_json::from_str(&word)? {
                         KeeperMessage::Notice((_, group)) => keeper.group = Pid::from_raw(group),
-                        KeeperMessage::Run(event) => crashes.record(event),
+                        KeeperMessage::Run(event) => {
+                            metrics::count_if_crash(self.exec.group.group(), &event);
+                            crashes.record(event);
+                        }
                         KeeperMessage::Ended(end) => (keeper.end, keeper.is_done) = (end, true),
                     }
                 }

@@ -9,7 +9,7 @@ use std::io;
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
-use crate::exec::Group;
+use crate::exec::{Exec, Group, metrics};
 
 /// Linux's limit for one environment variable, including its name, with 4 KiB pages
 /// (`MAX_ARG_STRLEN`).
@@ -19,17 +19,22 @@ const LISTED_PARTITIONS: u64 = 23_693;
 /// File descriptors that a worker needs besides one for each keeper.
 const RESERVED_FILES: u64 = 32;
 
-fn keepers() -> u64 {
-    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX).saturating_sub(RESERVED_FILES)
+fn keepers(exec: &Exec) -> u64 {
+    let for_metrics = if exec.metrics_address.is_some() { metrics::MAX_FILES } else { 0 };
+    getrlimit(Resource::Nofile)
+        .current
+        .unwrap_or(u64::MAX)
+        .saturating_sub(RESERVED_FILES + for_metrics)
 }
 
 /// Warns if a single worker could not serve all partitions.
-pub(super) fn warn(group: &Group) {
+pub(super) fn warn(exec: &Exec) {
+    let group = &exec.group;
     let (limit, cause) = match group {
         Group::Partitions(_) if cfg!(target_os = "linux") => {
             (LISTED_PARTITIONS, "the size of N_AND_I_PARTITIONS")
         }
-        Group::Each(_) => (keepers(), "ulimit -n"),
+        Group::Each(_) => (keepers(exec), "ulimit -n"),
         _ => return,
     };
     let partitions = group.group().partitions().map_or(0, i32::unsigned_abs);
@@ -56,12 +61,12 @@ pub(super) fn explain_program(error: io::Error, owned: &[(&str, String)]) -> io:
 }
 
 /// Names the limit if a keeper failed to start for lack of file descriptors.
-pub(super) fn explain_keeper(error: io::Error) -> io::Error {
+pub(super) fn explain_keeper(error: io::Error, exec: &Exec) -> io::Error {
     if Errno::from_io_error(&error) != Some(Errno::MFILE) {
         return error;
     }
     io::Error::other(format!(
         "too many open files for --each: set --partitions to at most {}, raise ulimit -n, or run more workers",
-        keepers()
+        keepers(exec)
     ))
 }

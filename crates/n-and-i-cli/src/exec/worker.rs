@@ -12,7 +12,7 @@ use crate::exec::crashes::Crashes;
 use crate::exec::link::{Notices, parent_socket};
 use crate::exec::load::{LOAD_FILE, LoadFile};
 use crate::exec::program::{End, Program, Variables};
-use crate::exec::{Exec, conclude, progress};
+use crate::exec::{Exec, conclude, metrics, progress};
 
 /// Runs the program until a shutdown or its final exit. `owned` builds the variables that describe
 /// a lease.
@@ -84,9 +84,12 @@ async fn serve<S>(
             progress::log_first_work(exec.group.group());
         }
         crashes.assign(lease.as_ref().map_or(&[], partitions));
+        let observe = |_: &Notices<'_>, event| {
+            metrics::count_if_crash(exec.group.group(), &event);
+            crashes.record(event);
+        };
         if let Some(lease) = lease
-            && let Some(end) =
-                program.run(&lease, &owned(&lease), |_, event| crashes.record(event)).await
+            && let Some(end) = program.run(&lease, &owned(&lease), observe).await
         {
             return Some(end);
         }

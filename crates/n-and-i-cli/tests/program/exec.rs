@@ -13,6 +13,8 @@ mod limits;
 #[cfg(target_os = "linux")]
 mod lines;
 #[cfg(target_os = "linux")]
+mod metrics;
+#[cfg(target_os = "linux")]
 mod moves;
 #[cfg(target_os = "linux")]
 mod namespaces;
@@ -398,6 +400,8 @@ fn usage_errors_name_the_valid_arguments() {
         (&["--"][..], "PROGRAM"),
         (&["--stop-signal", "STOP", "--", "true"], "TERM, INT, QUIT, HUP, USR1, USR2, KILL"),
         (&["--restart", "always", "--", "true"], "on-exit, never"),
+        (&["--metrics-address=9464", "--", "true"], "'--metrics-address <IP:PORT>': must be an IP"),
+        (&["--metrics-address=127.0.0.1:0", "--", "true"], "a port above 0"),
         (&["true"], "--"),
         (&["--time-to-finish=1s", "--", "true"], "--partitions"),
         (&["--socket", "--", "true"], "--partitions"),

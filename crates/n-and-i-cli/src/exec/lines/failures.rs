@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use n_and_i::{FailureReport, Handle};
+use n_and_i::{FailureReport, Group, Handle};
+
+use crate::exec::metrics;
 
 /// How much of an error text is kept. The library publishes even less.
 const ERROR_CHARACTERS: usize = 200;
@@ -12,17 +14,19 @@ const ERROR_CHARACTERS: usize = 200;
 /// The partitions that the current run of the program has reported as failing.
 pub(super) struct Failures {
     handle: Handle,
+    group: Group,
     reports: BTreeMap<i32, FailureReport>,
     has_warned: bool,
 }
 
 impl Failures {
-    pub(super) fn new(handle: Handle) -> Self {
-        Self { handle, reports: BTreeMap::new(), has_warned: false }
+    pub(super) fn new(handle: Handle, group: Group) -> Self {
+        Self { handle, group, reports: BTreeMap::new(), has_warned: false }
     }
 
     /// Counts a failure of a partition that the program holds.
     pub(super) fn record(&mut self, partition: i32, error: &str) {
+        metrics::count_failure(&self.group);
         let error: String = error.chars().take(ERROR_CHARACTERS).collect();
         self.reports
             .entry(partition)

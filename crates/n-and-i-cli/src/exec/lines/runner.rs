@@ -21,7 +21,7 @@ use crate::exec::crashes::RunEvent;
 use crate::exec::link::Notices;
 use crate::exec::processes::Processes;
 use crate::exec::program::{End, FEATURES, command, refused};
-use crate::exec::{Exec, Restart, exit_code};
+use crate::exec::{Exec, Restart, exit_code, metrics};
 
 pub(super) struct Runner<'a> {
     exec: &'a Exec,
@@ -96,7 +96,9 @@ impl<'a> Runner<'a> {
                 tracing::error!(%exit, "program ended before it connected to N_AND_I_SOCKET");
                 return Some(End { code: exit_code(exit), refusal: None });
             }
-            self.shared.record_run(RunEvent::exited(exit, started.elapsed()));
+            let event = RunEvent::exited(exit, started.elapsed());
+            metrics::count_if_crash(self.exec.group.group(), &event);
+            self.shared.record_run(event);
             let delay = backoff.schedule(started.elapsed());
             tracing::warn!(%exit, delay = %PlainDuration(delay), "program ended, to be started again");
         }

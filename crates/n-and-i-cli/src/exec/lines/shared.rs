@@ -75,7 +75,7 @@ impl Shared {
         self.member.get_or_init(|| Member {
             handle: handle.clone(),
             crashes: RefCell::new(Crashes::new(handle.clone(), health, None)),
-            failures: RefCell::new(Failures::new(handle.clone())),
+            failures: RefCell::new(Failures::new(handle.clone(), group.clone())),
             loads: RefCell::new(LoadReports::new(handle.clone(), group.partitions().unwrap_or(0))),
         });
         self.stage.send_modify(|stage| stage.has_joined = true);

@@ -1,0 +1,60 @@
+//! The metrics for `--metrics-address`: the library's own, and the failures of the program.
+//!
+//! Without that option no recorder is installed, and counting does nothing.
+
+mod server;
+
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::time::Duration;
+
+use metrics::{Counter, counter, gauge};
+use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
+use n_and_i::Group;
+
+use crate::exec::crashes::RunEvent;
+pub(super) use server::MAX_FILES;
+
+/// Starts to record and serve metrics. Call it before the worker joins, because the library
+/// registers its series then.
+pub(super) fn serve(address: SocketAddr, group: &Group) -> io::Result<()> {
+    let listener = TcpListener::bind(address).map_err(|error| {
+        io::Error::other(format!(
+            "--metrics-address is {address}, must be a free port at an address of this machine: {error}"
+        ))
+    })?;
+    let recorder = install_recorder(group.interval()).map_err(io::Error::other)?;
+    // The library has no series while the worker waits for PostgreSQL, or for the program to
+    // connect. An alert cannot fire on a missing series, so create these at zero.
+    for name in ["n_and_i_workers", "n_and_i_owning"] {
+        gauge!(name, "group" => group.name().to_owned()).set(0);
+    }
+    work_failed(group).increment(0);
+    server::spawn(listener, recorder)
+}
+
+/// Installs a recorder with the buckets that `docs/operations/monitoring.md` advises.
+fn install_recorder(interval: Duration) -> Result<PrometheusHandle, BuildError> {
+    let round_trips = [0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0];
+    let remaining: Vec<_> = (1..=35).map(|step| (interval * step / 20).as_secs_f64()).collect();
+    let named = |name: &str| Matcher::Full(name.to_owned());
+    PrometheusBuilder::new()
+        .set_buckets_for_metric(named("n_and_i_registration_round_trip_seconds"), &round_trips)?
+        .set_buckets_for_metric(named("n_and_i_lease_remaining_seconds"), &remaining)?
+        .install_recorder()
+}
+
+/// Counts a crash as one failure, however many partitions the program had.
+pub(super) fn count_if_crash(group: &Group, event: &RunEvent) {
+    if matches!(event, RunEvent::Crashed { .. }) {
+        count_failure(group);
+    }
+}
+
+pub(super) fn count_failure(group: &Group) {
+    work_failed(group).increment(1);
+}
+
+fn work_failed(group: &Group) -> Counter {
+    counter!("n_and_i_work_failed_total", "group" => group.name().to_owned())
+}

@@ -1,0 +1,89 @@
+//! The HTTP server for the metrics.
+//!
+//! It has its own thread, so that no scraper can delay a renewal or a kill. The exporter's own
+//! server accepts any number of connections, which could leave the worker without a file descriptor
+//! to reach its store or to start a program.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::future::ready;
+use std::time::Duration;
+use std::{io, net, thread};
+
+use hyper::Response;
+use hyper::header::CONTENT_TYPE;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use metrics_exporter_prometheus::PrometheusHandle;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+
+/// How many connections stay open. One more closes the oldest.
+const MAX_CONNECTIONS: usize = 16;
+/// An upper bound on the server's file descriptors: the connections, and a few for the listener and
+/// the runtime.
+pub(in crate::exec) const MAX_FILES: u64 = MAX_CONNECTIONS as u64 + 8;
+/// The delay after a failed `accept`, as for lack of file descriptors.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+const UPKEEP_PERIOD: Duration = Duration::from_secs(5);
+
+/// Serves the metrics until the process exits.
+pub(super) fn spawn(listener: net::TcpListener, recorder: PrometheusHandle) -> io::Result<()> {
+    listener.set_nonblocking(true)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    // Nothing ever stops the server. The leak also spares the error paths below from dropping a
+    // runtime inside the worker's runtime, which would panic.
+    let runtime = &*Box::leak(Box::new(runtime));
+    let listener = {
+        let _context = runtime.enter();
+        TcpListener::from_std(listener)?
+    };
+    runtime.spawn(run_upkeep(recorder.clone()));
+    let serve = move || runtime.block_on(accept(listener, recorder));
+    thread::Builder::new().name("metrics".to_owned()).spawn(serve)?;
+    Ok(())
+}
+
+/// Sorts the histograms' samples into their buckets. If nobody scrapes, the recorder would otherwise
+/// keep every sample.
+async fn run_upkeep(recorder: PrometheusHandle) -> Infallible {
+    loop {
+        sleep(UPKEEP_PERIOD).await;
+        recorder.run_upkeep();
+    }
+}
+
+async fn accept(listener: TcpListener, recorder: PrometheusHandle) -> Infallible {
+    let mut connections = VecDeque::<JoinHandle<()>>::new();
+    loop {
+        let Ok((stream, _)) = listener.accept().await else {
+            sleep(ACCEPT_RETRY_DELAY).await;
+            continue;
+        };
+        connections.retain(|connection| !connection.is_finished());
+        // Close the oldest connection instead of refusing the new one. Otherwise a few idle clients
+        // would lock Prometheus out.
+        if connections.len() >= MAX_CONNECTIONS
+            && let Some(oldest) = connections.pop_front()
+        {
+            oldest.abort();
+            // Its descriptor is closed only when the task has ended.
+            let _ = oldest.await;
+        }
+        connections.push_back(tokio::spawn(answer(stream, recorder.clone())));
+    }
+}
+
+/// Answers one request, whatever its path, and closes the connection.
+async fn answer(stream: TcpStream, recorder: PrometheusHandle) {
+    let render = service_fn(move |_request| {
+        let response = Response::builder().header(CONTENT_TYPE, "text/plain; version=0.0.4");
+        ready(response.body(recorder.render()))
+    });
+    let connection =
+        http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), render);
+    // A failed scrape is for the scraper to report.
+    let _ = connection.await;
+}

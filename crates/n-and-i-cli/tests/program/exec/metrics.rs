@@ -1,0 +1,218 @@
+//! `--metrics-address`, as a scraper sees it.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::time::Duration;
+
+use n_and_i_test_support::{Port, RedisServer, eventually};
+use rustix::process::{Resource, Rlimit, Signal, prlimit};
+
+use crate::child::Program;
+use crate::exec::faults::{SHORT_DRAIN, STUBBORN, processes, worker};
+use crate::exec::timing::{LONG_INTERVAL, vacant_server};
+use crate::exec::{DRAINS, send, shell, start_shell};
+
+const WORK_FAILED: &str = "n_and_i_work_failed_total";
+
+/// A free port, at which a worker of group `x` serves its metrics.
+struct Endpoint(Port);
+
+impl Endpoint {
+    fn claim() -> Self {
+        Self(Port::claim())
+    }
+
+    fn address(&self) -> SocketAddr {
+        ([127, 0, 0, 1], self.0.number()).into()
+    }
+
+    fn option(&self) -> String {
+        format!("--metrics-address={}", self.address())
+    }
+
+    /// Waits for a response, and returns it with its headers.
+    fn scrape(&self) -> String {
+        eventually("the metrics are served", || {
+            let mut stream = TcpStream::connect(self.address()).ok()?;
+            stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+            stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: worker\r\n\r\n").ok()?;
+            let mut response = String::new();
+            stream.read_to_string(&mut response).ok()?;
+            response.starts_with("HTTP/1.1 200").then_some(response)
+        })
+    }
+
+    fn value(&self, name: &str) -> Option<usize> {
+        let series = format!(r#"{name}{{group="x"}} "#);
+        self.scrape().lines().find_map(|line| line.strip_prefix(&series)?.parse().ok())
+    }
+
+    fn wait_for(&self, name: &str, value: usize) {
+        let has_value = || (self.value(name) == Some(value)).then_some(());
+        eventually(&format!("{name} is {value}"), has_value);
+    }
+}
+
+#[test]
+fn the_librarys_metrics_are_served_with_the_buckets_of_the_manual() {
+    let server = vacant_server();
+    let endpoint = Endpoint::claim();
+    let _exec =
+        start_shell(&server, LONG_INTERVAL, &["--partitions=2", &endpoint.option()], DRAINS);
+    for name in ["n_and_i_workers", "n_and_i_owning", "n_and_i_owned_ratio"] {
+        endpoint.wait_for(name, 1);
+    }
+    let response = endpoint.scrape();
+    for expected in [
+        "content-type: text/plain; version=0.0.4",
+        r#"n_and_i_registration_round_trip_seconds_bucket{group="x",le="0.003"}"#,
+        r#"n_and_i_lease_remaining_seconds_bucket{group="x",le="30"}"#,
+        r#"n_and_i_lease_remaining_seconds_bucket{group="x",le="1050"}"#,
+    ] {
+        assert!(response.contains(expected), "{expected}: {response}");
+    }
+}
+
+#[test]
+fn a_worker_that_waits_for_its_store_or_its_program_reports_that_it_owns_nothing() {
+    let server = vacant_server();
+    let closed = Port::claim();
+    let down = format!("--postgres=postgres://worker@127.0.0.1:{}/feeds", closed.number());
+    for wait in [&[&*down][..], &["--socket", "--redis", &server.url()]] {
+        let endpoint = Endpoint::claim();
+        let group = ["exec", "--name=x", "--interval=5s", "--partitions=2", &endpoint.option()];
+        let _exec = Program::start(&[&group[..], wait, &["--", "sleep", "600"]].concat());
+        for name in ["n_and_i_workers", "n_and_i_owning", WORK_FAILED] {
+            assert_eq!(endpoint.value(name), Some(0), "{name} with {wait:?}");
+        }
+    }
+}
+
+/// The first two runs crash, the third succeeds, and the fourth keeps running.
+const CRASHES_TWICE: &str = "mkdir first && exit 7; mkdir second && kill -KILL $$
+    mkdir third && exit 0; echo settled; exec sleep 600";
+
+#[test]
+fn each_crash_counts_once_however_many_partitions_the_program_has() {
+    for mode in [
+        &["--partitions=5"][..],
+        &["--partitions=5", "--json-lines"],
+        &["--partitions=1", "--each"],
+    ] {
+        let server = vacant_server();
+        let directory = tempfile::tempdir().unwrap();
+        let endpoint = Endpoint::claim();
+        let option = endpoint.option();
+        let mut command =
+            shell(&server, LONG_INTERVAL, &[mode, &[&option]].concat(), CRASHES_TWICE);
+        let exec = Program::run(command.current_dir(&directory));
+        exec.wait_for("settled");
+        endpoint.wait_for(WORK_FAILED, 2);
+    }
+}
+
+#[test]
+fn with_pairs_a_crash_counts_too() {
+    let server = RedisServer::start();
+    let endpoint = Endpoint::claim();
+    let _exec = start_shell(&server, "1s", &[&endpoint.option()], "exit 7");
+    eventually("a crash is counted", || endpoint.value(WORK_FAILED).filter(|&count| count > 0));
+}
+
+#[test]
+fn each_reported_failure_of_a_held_partition_counts_once() {
+    let script = r#"exec python3 -S -c '
+import json, os, socket
+connection = socket.socket(socket.AF_UNIX)
+connection.connect(os.environ["N_AND_I_SOCKET"])
+lines = connection.makefile("rw")
+lines.readline()
+for partition in [0, 0, 0, 7]:
+    print(json.dumps({"type": "failed", "partition": partition, "error": "no"}), file=lines)
+lines.flush()
+lines.read()'"#;
+    let server = vacant_server();
+    let endpoint = Endpoint::claim();
+    let options = ["--partitions=1", "--socket", &endpoint.option()];
+    let exec = start_shell(&server, LONG_INTERVAL, &options, script);
+    exec.wait_for_error("failure report ignored partition=7");
+    assert_eq!(endpoint.value(WORK_FAILED), Some(3));
+}
+
+#[test]
+fn a_busy_port_ends_exec_before_it_joins_or_starts_the_program() {
+    let server = RedisServer::start();
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = taken.local_addr().unwrap().to_string();
+    for mode in [&[][..], &["--partitions=1", "--socket"]] {
+        let options = [mode, &["--metrics-address", &address]].concat();
+        let mut exec = start_shell(&server, "1s", &options, "echo started");
+        assert_eq!(exec.end().code(), Some(1));
+        exec.wait_for_error(&format!("--metrics-address is {address}, must be a free port"));
+        assert_eq!(exec.stdout(), [""; 0]);
+        assert_eq!(server.command::<u32>(&["DBSIZE"]), 0);
+    }
+}
+
+#[test]
+fn the_program_inherits_no_socket_and_a_replaced_worker_serves_again() {
+    let server = vacant_server();
+    let endpoint = Endpoint::claim();
+    let options = ["--partitions=1", &endpoint.option()];
+    let script = "ls -l /proc/self/fd; echo listed; exec sleep 600";
+    let exec = start_shell(&server, LONG_INTERVAL, &options, script);
+    exec.wait_for("listed");
+    let files = exec.stdout().join("\n");
+    assert!(files.contains("pipe:") && !files.contains("socket:"), "{files}");
+
+    endpoint.wait_for("n_and_i_owning", 1);
+    send(worker(&exec), Signal::KILL);
+    // The new worker waits for the old one's lease, which outlasts the test.
+    endpoint.wait_for("n_and_i_owning", 0);
+}
+
+#[test]
+fn without_the_option_the_worker_has_no_thread_for_metrics() {
+    let has_thread = |exec: &Program| {
+        let threads = fs::read_dir(format!("/proc/{}/task", worker(exec).as_raw_nonzero()));
+        threads.unwrap().flatten().any(|thread| {
+            fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name == "metrics\n")
+        })
+    };
+    let server = vacant_server();
+    let plain = start_shell(&server, LONG_INTERVAL, &["--partitions=1"], DRAINS);
+    plain.wait_for("started");
+    assert!(!has_thread(&plain));
+
+    let endpoint = Endpoint::claim();
+    let serving =
+        start_shell(&server, LONG_INTERVAL, &["--partitions=1", &endpoint.option()], DRAINS);
+    endpoint.scrape();
+    assert!(has_thread(&serving));
+}
+
+#[test]
+fn more_idle_scrapers_than_file_descriptors_prevent_no_scrape_restart_or_kill() {
+    let server = vacant_server();
+    let endpoint = Endpoint::claim();
+    let option = endpoint.option();
+    let options = [&SHORT_DRAIN[..], &[&option]].concat();
+    let mut exec = start_shell(&server, LONG_INTERVAL, &options, STUBBORN);
+    let program = processes(&exec, 0)[0];
+    let limit = Rlimit { current: Some(56), maximum: Some(56) };
+    prlimit(Some(worker(&exec)), Resource::Nofile, limit).unwrap();
+
+    let mut idle = Vec::new();
+    for unfinished_request in ["", "GET /metr"].repeat(50) {
+        let mut stream = TcpStream::connect(endpoint.address()).unwrap();
+        stream.write_all(unfinished_request.as_bytes()).unwrap();
+        idle.push(stream);
+    }
+    endpoint.wait_for("n_and_i_owning", 1);
+
+    send(program, Signal::KILL);
+    processes(&exec, 1);
+    exec.signal(Signal::TERM);
+    assert_eq!(exec.end().code(), Some(128 + 9), "{:?}", exec.stderr());
+}
