@@ -1,4 +1,4 @@
-"""Checks the manifests of the documentation by Kubernetes' schema, and its SQL for MySQL on MariaDB."""
+"""Checks the documentation's Kubernetes manifests, its systemd unit, and its SQL for MySQL on MariaDB."""
 
 import getpass
 import re
@@ -16,11 +16,30 @@ def blocks(page, language):
     return re.findall(rf"```{language}\n(.*?)```", (docs / page).read_text(), re.DOTALL)
 
 
-deployment, under_exec, autoscaler = map(yaml.safe_load, blocks("operations/deploying.md", "yaml"))
-for manifest in deployment, under_exec, autoscaler:
+deployment, under_exec, budget, autoscaler = map(yaml.safe_load, blocks("operations/deploying.md", "yaml"))
+for manifest in deployment, under_exec, budget, autoscaler:
     kubernetes_validate.validate(manifest, "1.37", strict=True)
 scaled = {"apiVersion": deployment["apiVersion"], "kind": deployment["kind"], "name": deployment["metadata"]["name"]}
 assert autoscaler["spec"]["scaleTargetRef"] == scaled, scaled
+
+# The schema cannot tell whether the manifests agree with each other and with the programs.
+assert budget["spec"]["selector"] == deployment["spec"]["selector"] == under_exec["spec"]["selector"]
+assert budget["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow", "crashing pods would block a node drain"
+# The command's tests show that the value for `exec` stalls a broken release.
+assert deployment["spec"]["minReadySeconds"] == under_exec["spec"]["minReadySeconds"]
+
+[rust_container] = deployment["spec"]["template"]["spec"]["containers"]
+[rust_port] = [port["containerPort"] for port in rust_container["ports"] if port["name"] == "metrics"]
+assert any(f"([0, 0, 0, 0], {rust_port})" in code for code in blocks("operations/monitoring.md", "rust,no_run"))
+
+[exec_container] = under_exec["spec"]["template"]["spec"]["containers"]
+[exec_port] = [port["containerPort"] for port in exec_container["ports"] if port["name"] == "metrics"]
+assert f"--metrics-address=0.0.0.0:{exec_port}" in exec_container["command"]
+
+unit, _ = blocks("operations/deploying.md", "ini")
+assert "User=feed-reader" in unit.splitlines(), "the unit would run as root"
+[rollout] = [script for script in blocks("operations/deploying.md", "sh") if "systemctl" in script]
+assert re.findall(r"systemctl (\w+) --now", rollout) == ["enable", "disable"], "a reboot would undo the rollout"
 
 [mysql] = re.findall(r"^-- MySQL.*\n(.*?;)", (docs / "guides/partitions.md").read_text(), re.MULTILINE)
 with tempfile.TemporaryDirectory() as directory:

@@ -257,7 +257,8 @@ impl<S> Config<S> {
     /// without losing leases. `gap · interval` should be well above the tail latency of the
     /// registry. A gap above 0.125 leaves time to retry one registration that was not executed.
     /// Different gaps within a group are safe, but can change the order in which two workers
-    /// register, so that they swap indices and pause.
+    /// register, so that they swap indices and pause. A rolling update that changes the gap allows
+    /// no hand-off. One such update cost twelve workers as much work as a pause of 45 seconds.
     ///
     /// After a connection reset, a worker retries at once. If the request itself was lost, the
     /// retry must arrive before the next worker's turn, or the group pauses. At the default gap,

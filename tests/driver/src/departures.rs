@@ -1,5 +1,7 @@
 //! For how long a partition has no owner in a planned change. [`super::waits`] adds the lookups.
 
+mod rollouts;
+
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
@@ -20,6 +22,9 @@ const TARGET: Duration = Duration::from_millis(25);
 struct Group {
     server: Server,
     config: Config<Partitions>,
+    has_addresses: bool,
+    /// The length of a job. A partition task finishes its current job before it returns.
+    job: Duration,
     workers: Vec<Handle>,
     pauses: Arc<Mutex<Pauses>>,
 }
@@ -31,11 +36,21 @@ struct Pauses {
 }
 
 impl Group {
+    fn new(config: Config<Partitions>) -> Self {
+        Self {
+            server: Server::new(),
+            config,
+            has_addresses: true,
+            job: Duration::ZERO,
+            workers: Vec::new(),
+            pauses: Arc::default(),
+        }
+    }
+
     /// Returns five settled workers. `phase` shifts their renewals against each other and against
     /// the change.
     async fn settled(config: Config<Partitions>, phase: u8) -> Self {
-        let mut group =
-            Self { server: Server::new(), config, workers: Vec::new(), pauses: Arc::default() };
+        let mut group = Self::new(config);
         for _ in 0..5 {
             group.start();
             pass(0.19 * f64::from(phase)).await;
@@ -47,13 +62,22 @@ impl Group {
 
     fn start(&mut self) {
         let registry = self.server.link().with_views().with_latency(0.001);
-        let config = self.config.clone().with_address(self.workers.len().to_string()).unwrap();
+        let mut config = self.config.clone();
+        if self.has_addresses {
+            config = config.with_address(self.workers.len().to_string()).unwrap();
+        }
+        let job = self.job;
         let (peers, pauses) = (join(registry, config), Arc::clone(&self.pauses));
         self.workers.push(peers.handle());
         spawn_boxed(peers.run_each(async move |partition| {
             let since = pauses.lock().unwrap().since.remove(&partition.number());
             pauses.lock().unwrap().ended.extend(since.map(|since| since.elapsed()));
             partition.ended().await;
+            if !job.is_zero() {
+                // The partitions are at different points of their jobs.
+                let tenths_left = partition.number().unsigned_abs() % 10 + 1;
+                tokio::time::sleep(job * tenths_left / 10).await;
+            }
             pauses.lock().unwrap().since.insert(partition.number(), Instant::now());
             Ok::<_, Infallible>(())
         }));
