@@ -3,37 +3,40 @@ groups:
   - name: n-and-i
     rules:
       - alert: NothingOwned
-        expr: sum by (group) (n_and_i_owning) == 0
+        expr: sum by (namespace, group) (n_and_i_owning) == 0
         for: 150s
         labels: { severity: page }
         annotations: { summary: "No worker of {{ $labels.group }} owns anything" }
       - alert: PartNotOwned
-        expr: sum by (group) (n_and_i_owned_ratio) < 0.99
+        # The threshold allows for rounding, but not for one missing partition of 65,536.
+        expr: sum by (namespace, group) (n_and_i_owned_ratio) < 0.99999
         for: 5m
         labels: { severity: warn }
         annotations: { summary: "Only {{ $value }} of the tasks of {{ $labels.group }} have an owner" }
       - alert: TwoGroups
-        expr: sum by (group) (n_and_i_owned_ratio) > 1.01
+        # Prometheus keeps a removed pod's last value for about two scrapes, so in a rollout the sum would count
+        # a pod and its successor. The offset leaves out new pods until that value is gone.
+        expr: sum by (namespace, group) (n_and_i_owned_ratio and n_and_i_owned_ratio offset 150s) > 1.01
         for: 150s
         labels: { severity: page }
         annotations: { summary: "Tasks of {{ $labels.group }} have two owners" }
       - alert: UnknownWorkers
-        expr: max by (group) (n_and_i_group_size) > sum by (group) (n_and_i_workers)
+        expr: max by (namespace, group) (n_and_i_group_size) > sum by (namespace, group) (n_and_i_workers)
         for: 4m
         labels: { severity: warn }
         annotations: { summary: "{{ $labels.group }} has workers that are not scraped" }
       - alert: RegistrationsRefused
         expr: |
-          sum by (group, outcome) (increase(n_and_i_registrations_total{
+          sum by (namespace, group, outcome) (increase(n_and_i_registrations_total{
             outcome=~"configuration|mismatch|invalid-reply"}[150s])) > 0
         for: 150s
         labels: { severity: page }
         annotations: { summary: "Registrations of {{ $labels.group }} fail: {{ $labels.outcome }}" }
       - alert: RegistrationsFail
         expr: |
-          sum by (group) (rate(n_and_i_registrations_total{
+          sum by (namespace, group) (rate(n_and_i_registrations_total{
             outcome=~"not-executed|unknown|given-up|too-late"}[10m]))
-            / sum by (group) (rate(n_and_i_registrations_total[10m])) > 0.05
+            / sum by (namespace, group) (rate(n_and_i_registrations_total[10m])) > 0.05
         labels: { severity: warn }
         annotations: { summary: "{{ $value }} of the registrations of {{ $labels.group }} fail" }
       - alert: GapTooSmall
@@ -44,43 +47,58 @@ groups:
         labels: { severity: warn }
         annotations: { summary: "{{ $labels.instance }} renews its lease only {{ $value }} s before it ends" }
       - alert: WorkersStarve
+        # A single expiry leaves its window of 150s before the alert has waited for 5m.
         expr: |
-          sum by (group, instance) (rate(n_and_i_registrations_total[5m]))
-            < 0.3 * sum by (group, instance) (n_and_i_workers / n_and_i_interval_seconds)
+          sum by (namespace, group, instance) (rate(n_and_i_registrations_total[5m]))
+            < 0.3 * sum by (namespace, group, instance) (n_and_i_workers / n_and_i_interval_seconds)
+          or sum by (namespace, group, instance) (increase(n_and_i_changes_total{reason="expired"}[150s])) > 0
         for: 5m
         labels: { severity: page }
         annotations: { summary: "Workers on {{ $labels.instance }} are starved" }
       - alert: ClockSteps
-        expr: sum by (group) (increase(n_and_i_clock_steps_total[1h])) > 0
+        expr: sum by (namespace, group) (increase(n_and_i_clock_steps_total[1h])) > 0
         labels: { severity: warn }
         annotations: { summary: "The clock of the registry of {{ $labels.group }} stepped" }
       - alert: WorkDropped
-        expr: sum by (group) (increase(n_and_i_work_dropped_total[1h])) > 0
+        expr: sum by (namespace, group) (increase(n_and_i_work_dropped_total[1h])) > 0
         labels: { severity: warn }
         annotations: { summary: "Work of {{ $labels.group }} was dropped at its drain deadline" }
       - alert: StateNotSaved
-        expr: sum by (group) (increase(n_and_i_state_not_saved_total[1h])) > 0
+        expr: sum by (namespace, group) (increase(n_and_i_state_not_saved_total[1h])) > 0
         labels: { severity: page }
         annotations: { summary: "Writes to {{ $labels.group }} may be lost" }
       - alert: StorageFails
-        expr: sum by (group) (increase(n_and_i_storage_failures_total[10m])) > 10
+        expr: sum by (namespace, group) (increase(n_and_i_storage_failures_total[10m])) > 10
         labels: { severity: warn }
         annotations: { summary: "Loads or saves of keys of {{ $labels.group }} keep failing" }
       - alert: WorkFails
-        expr: sum by (group) (increase(n_and_i_work_failed_total[10m])) > 10
+        # At its longest backoff, a partition fails only once in 90 seconds, so the count needs a long window.
+        # The short window resolves the alert once the failures have ended.
+        expr: |
+          sum by (namespace, group) (increase(n_and_i_work_failed_total[30m])) > 10
+            and sum by (namespace, group) (increase(n_and_i_work_failed_total[5m])) > 0
         labels: { severity: warn }
         annotations: { summary: "Work on partitions of {{ $labels.group }} keeps failing" }
       - alert: WorkerSlow
-        expr: sum by (group) (n_and_i_slow_workers) > 0
+        expr: sum by (namespace, group) (n_and_i_slow_workers) > 0
         for: 10m
         labels: { severity: warn }
         annotations: { summary: "A worker of {{ $labels.group }} has slowed down" }
       - alert: PeerUnreachable
-        expr: sum by (group) (n_and_i_unreachable_peers) > 0
+        expr: sum by (namespace, group) (n_and_i_unreachable_peers) > 0
         for: 150s
         labels: { severity: page }
         annotations: { summary: "A worker of {{ $labels.group }} runs, but requests cannot be forwarded to it" }
       - alert: WorkerPanicked
-        expr: sum by (group) (increase(n_and_i_stops_total{reason="panicked"}[1h])) > 0
+        expr: sum by (namespace, group) (increase(n_and_i_stops_total{reason="panicked"}[1h])) > 0
         labels: { severity: page }
         annotations: { summary: "A registry panicked in {{ $labels.group }}" }
+      - alert: WorkerDown
+        # Counts the targets that have had a worker, and now fail most scrapes. The offset excuses a slow start.
+        # The plain `up` leaves out targets that have been removed, as in a scale-down.
+        expr: |
+          count by (namespace, group) (max_over_time(n_and_i_workers[1h] offset 150s)
+            and on (namespace, job, instance) (up and avg_over_time(up[5m]) < 0.5))
+        for: 150s
+        labels: { severity: page }
+        annotations: { summary: "Workers of {{ $labels.group }} keep crashing, or do not answer" }

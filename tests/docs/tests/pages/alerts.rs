@@ -1,4 +1,6 @@
 //! The alerting rules and the dashboard are queries about metrics and labels that there are.
+//!
+//! `.ci/run alerts` evaluates the rules, on the cases in `alert-cases.yml`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -16,13 +18,16 @@ use crate::support::{Metric, histogram_of, page, quoted, recorded, table};
 /// The longest interval that the page's rules are for. Any fault may cost a group five of them.
 const INTERVAL: Duration = Duration::from_secs(30);
 
+/// The labels that Prometheus adds to each series of a target.
+const TARGET_LABELS: [&str; 3] = ["instance", "job", "namespace"];
+
 type Labels = BTreeSet<String>;
 
-/// Whether a selector yields an instant vector or a range vector.
+/// Whether a query reads the values of a series, or how much they grow.
 #[derive(Clone, Copy, PartialEq)]
 enum Selection {
-    AtAMoment,
-    OverTime,
+    Values,
+    Growth,
 }
 
 /// Checks queries against what is recorded.
@@ -40,12 +45,16 @@ impl Checker {
         match expression {
             Expr::NumberLiteral(_) | Expr::StringLiteral(_) => None,
             Expr::Paren(inner) => self.labels(&inner.expr),
-            Expr::VectorSelector(selector) => Some(self.selected(selector, Selection::AtAMoment)),
-            Expr::MatrixSelector(selector) => {
-                assert!(selector.range >= 5 * INTERVAL, "{selector:?}");
-                Some(self.selected(&selector.vs, Selection::OverTime))
-            }
+            Expr::VectorSelector(selector) => Some(self.selected(selector, Selection::Values)),
             Expr::Call(call) => {
+                if let Some(Expr::MatrixSelector(selector)) = call.args.first().as_deref() {
+                    assert!(selector.range >= 5 * INTERVAL, "{selector:?}");
+                    let selection = match call.func.name {
+                        "rate" | "increase" => Selection::Growth,
+                        _ => Selection::Values,
+                    };
+                    return Some(self.selected(&selector.vs, selection));
+                }
                 let mut labels =
                     call.args.args.iter().find_map(|argument| self.labels(argument))?;
                 if call.func.name == "histogram_quantile" {
@@ -87,20 +96,24 @@ impl Checker {
         }
     }
 
-    /// The labels of what is selected, at a moment or over time.
+    /// Checks a selector. Returns the labels of the series that it selects.
     fn selected(&self, selector: &VectorSelector, selection: Selection) -> Labels {
-        let at_a_moment = selection == Selection::AtAMoment;
         let name = selector.name.as_deref().expect("a name");
+        let mut labels = Labels::from(TARGET_LABELS.map(ToOwned::to_owned));
+        // Prometheus itself records whether each scrape has succeeded.
+        if name == "up" {
+            return labels;
+        }
         let histogram = histogram_of(name, &self.0);
         let metric = self.0.get(histogram.unwrap_or(name));
         let metric = metric.unwrap_or_else(|| panic!("there is no {name}"));
         assert_eq!(metric.kind == MetricKind::Histogram, histogram.is_some(), "{name}");
         // Only the increase of what ever grows says something.
-        assert_eq!(metric.kind == MetricKind::Gauge, at_a_moment, "{name}");
+        assert_eq!(metric.kind == MetricKind::Gauge, selection == Selection::Values, "{name}");
         for matcher in
             selector.matchers.matchers.iter().filter(|matcher| matcher.name != METRIC_NAME)
         {
-            if matcher.name == "group" {
+            if matcher.name == "group" || matcher.name == "namespace" {
                 continue;
             }
             let values = metric.labels.get(&matcher.name);
@@ -113,9 +126,8 @@ impl Checker {
                 assert!(values.contains(value), "{name} has no {}={value}", matcher.name);
             }
         }
-        let mut labels: Labels = metric.labels.keys().cloned().collect();
-        // What Prometheus adds.
-        labels.extend(["group", "instance", "job"].map(ToOwned::to_owned));
+        labels.extend(metric.labels.keys().cloned());
+        labels.insert("group".to_owned());
         if name.ends_with("_bucket") {
             labels.insert("le".to_owned());
         }
@@ -148,6 +160,7 @@ fn alert_rules_are_well_formed_and_use_only_existing_metrics() {
     while let Some(rule) = rules.as_sequence_get(count) {
         let name = text(rule, "alert").expect("a name");
         let labels = checker.check(text(rule, "expr").unwrap_or_else(|| panic!("{name}: expr")));
+        assert!(labels.contains("namespace"), "{name} mixes namespaces");
         let severity = text(rule.as_mapping_get("labels").unwrap(), "severity");
         assert!(matches!(severity, Some("page" | "warn")), "{name}: {severity:?}");
         let summary = text(rule.as_mapping_get("annotations").unwrap(), "summary").expect(name);
@@ -166,6 +179,28 @@ fn alert_rules_are_well_formed_and_use_only_existing_metrics() {
         count += 1;
     }
     assert_eq!(count, reasons.len(), "rules, and reasons for them");
+}
+
+/// Returns the items of the list under this key.
+fn items<'a, 'input>(yaml: &'a Yaml<'input>, key: &str) -> &'a [Yaml<'input>] {
+    let list = yaml.as_mapping_get(key).and_then(Yaml::as_sequence);
+    list.unwrap_or_else(|| panic!("{key} is not a list"))
+}
+
+#[test]
+fn each_alert_has_a_case_in_which_it_fires() {
+    let cases = Yaml::load_from_str(include_str!("../../alert-cases.yml")).expect("YAML");
+    let expected: Vec<_> = items(&cases[0], "tests")
+        .iter()
+        .flat_map(|case| items(case, "promql_expr_test"))
+        .flat_map(|check| items(check, "exp_samples"))
+        .filter_map(|sample| text(sample, "labels"))
+        .collect();
+    // The test above shows that this table lists every rule.
+    for row in table("## Alerts") {
+        let label = format!("alertname=\"{}\"", quoted(&row[0])[0]);
+        assert!(expected.iter().any(|labels| labels.contains(&label)), "no case expects {label}");
+    }
 }
 
 #[test]
@@ -188,7 +223,8 @@ fn the_dashboard_uses_only_existing_metrics_and_labels() {
         let title = text(panel, "title").expect("a title");
         each(panel.as_mapping_get("targets").expect(title), &mut |target| {
             let query = text(target, "expr").expect(title);
-            assert!(query.contains("{group=\"$group\"}"), "{title}: {query}");
+            let filters = query.matches(r#"{group="$group", namespace="$namespace"}"#).count();
+            assert_eq!(filters, query.matches("n_and_i_").count(), "{title}: {query}");
             let labels = checker.check(query);
             let legend = text(target, "legendFormat").expect(title);
             for label in legend.split("{{").skip(1).filter_map(|rest| rest.split("}}").next()) {
@@ -196,6 +232,7 @@ fn the_dashboard_uses_only_existing_metrics_and_labels() {
             }
         });
     });
-    checker.check("absent(n_and_i_workers{group=\"feed-reader\"})");
-    assert!(page().contains("absent(n_and_i_workers{group=\"feed-reader\"})"));
+    let absent = r#"absent(n_and_i_workers{group="feed-reader", namespace="production"})"#;
+    checker.check(absent);
+    assert!(page().contains(absent));
 }

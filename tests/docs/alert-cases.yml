@@ -1,0 +1,426 @@
+# Cases for docs/operations/alerts.yml, in the format of `promtool test rules`. `.ci/run alerts` runs them.
+#
+# A series has one sample every 30 seconds. `1x9` is ten samples of 1, `0+6x9` is ten samples that rise by 6,
+# `_x10` is ten missing samples, and `stale` ends a series, as Prometheus does after a failed scrape.
+#
+# Each check lists all alerts, so it also fails if an unexpected one fires. `*firing` asks for the alerts that fire
+# at `eval_time`, and `*ever_fired` for those that have fired until then.
+rule_files: [../../docs/operations/alerts.yml]
+evaluation_interval: 30s
+tests:
+  - name: a healthy worker is quiet
+    interval: 30s
+    input_series:
+      - series: up{namespace="prod", instance="a"}
+        values: 1x30
+      - series: n_and_i_workers{namespace="prod", group="feeds", instance="a"}
+        values: 1x30
+      - series: n_and_i_owning{namespace="prod", group="feeds", instance="a"}
+        values: 1x30
+      - series: n_and_i_owned_ratio{namespace="prod", group="feeds", instance="a"}
+        values: 1x30
+      - series: n_and_i_group_size{namespace="prod", group="feeds", instance="a"}
+        values: 1x30
+      - series: n_and_i_interval_seconds{namespace="prod", group="feeds", instance="a"}
+        values: 5x30
+      - series: n_and_i_registrations_total{namespace="prod", group="feeds", instance="a", outcome="counted"}
+        values: 0+6x30
+      - series: n_and_i_registrations_total{namespace="prod", group="feeds", instance="a", outcome="unknown"}
+        values: 0x15 1x14
+      - series: n_and_i_gap_seconds{namespace="prod", group="feeds", instance="a"}
+        values: 0.75x30
+      - series: n_and_i_lease_remaining_seconds_sum{namespace="prod", group="feeds", instance="a"}
+        values: 0+4x30
+      - series: n_and_i_lease_remaining_seconds_count{namespace="prod", group="feeds", instance="a"}
+        values: 0+6x30
+    promql_expr_test:
+      - eval_time: 15m
+        expr: &ever_fired group by (alertname, namespace) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        exp_samples: []
+
+  - name: one group name in two namespaces is quiet
+    interval: 30s
+    input_series:
+      - series: n_and_i_owned_ratio{namespace="prod", group="feeds", instance="a"}
+        values: 1x30
+      - series: n_and_i_owned_ratio{namespace="staging", group="feeds", instance="b"}
+        values: 1x30
+    promql_expr_test:
+      - eval_time: 15m
+        expr: *ever_fired
+        exp_samples: []
+
+  - name: a restart is quiet
+    interval: 30s
+    input_series:
+      - series: up{namespace="prod", instance="a"}
+        values: 1x11 0 0 1x16
+      - series: n_and_i_workers{namespace="prod", group="feeds", instance="a"}
+        values: 1x11 stale _ 1x16
+      - series: n_and_i_owning{namespace="prod", group="feeds", instance="a"}
+        values: 1x11 stale _ 0 1x15
+      - series: n_and_i_owned_ratio{namespace="prod", group="feeds", instance="a"}
+        values: 1x11 stale _ 0 1x15
+      - series: n_and_i_interval_seconds{namespace="prod", group="feeds", instance="a"}
+        values: 5x11 stale _ 5x16
+      - series: n_and_i_registrations_total{namespace="prod", group="feeds", instance="a", outcome="counted"}
+        values: 0+6x11 stale _ 0+6x16
+    promql_expr_test:
+      - eval_time: 15m
+        expr: *ever_fired
+        exp_samples: []
+
+  - name: a scale-down is quiet, although the last scrapes of the removed pod fail
+    interval: 30s
+    input_series:
+      - series: up{namespace="prod", instance="b"}
+        values: 1x11 0x3 stale
+      - series: n_and_i_workers{namespace="prod", group="feeds", instance="b"}
+        values: 1x11 stale
+      - series: n_and_i_owned_ratio{namespace="prod", group="feeds", instance="b"}
+        values: 0.5x11 stale
+      - series: n_and_i_workers{namespace="prod", group="feeds", instance="a"}
+        values: 1x30
+      - series: n_and_i_group_size{namespace="prod", group="feeds", instance="a"}
+        values: 2x12 1x17
+      - series: n_and_i_owned_ratio{namespace="prod", group="feeds", instance="a"}
+        values: 0.5x12 1x17
+    promql_expr_test:
+      - eval_time: 15m
+        expr: *ever_fired
+        exp_samples: []
+
+  - name: a rollout is quiet, although each old pod is still counted beside its successor
+    interval: 30s
+    input_series:
+      - series: n_and_i_owned_ratio{namespace="prod", group="feeds", instance="old-1"}
+        values: 0.25x11 stale
+      - series: n_and_i_owned_ratio{namespace="prod", group="feeds", instance="new-1"}
+        values: _x10 0.25x20
+      - series: n_and_i_owned_ratio{namespace="prod", group="feeds", instance="old-2"}
+        values: 0.25x13 stale
+      - series: n_and_i_owned_ratio{namespace="prod", group="feeds", instance="new-2"}
+        values: _x12 0.25x20
+      - series: n_and_i_owned_ratio{namespace="prod", group="feeds", instance="old-3"}
+        values: 0.25x15 stale
+      - series: n_and_i_owned_ratio{namespace="prod", group="feeds", instance="new-3"}
+        values: _x14 0.25x20
+      - series: n_and_i_owned_ratio{namespace="prod", group="feeds", instance="old-4"}
+        values: 0.25x17 stale
+      - series: n_and_i_owned_ratio{namespace="prod", group="feeds", instance="new-4"}
+        values: _x16 0.25x20
+    promql_expr_test:
+      - eval_time: 15m
+        expr: *ever_fired
+        exp_samples: []
+
+  - name: pods that start slowly, one after another, are quiet
+    interval: 30s
+    input_series:
+      - series: up{namespace="prod", instance="a"}
+        values: 0x5 1x24
+      - series: n_and_i_workers{namespace="prod", group="feeds", instance="a"}
+        values: _x6 1x24
+      - series: up{namespace="prod", instance="b"}
+        values: _x3 0x5 1x21
+      - series: n_and_i_workers{namespace="prod", group="feeds", instance="b"}
+        values: _x9 1x21
+    promql_expr_test:
+      - eval_time: 15m
+        expr: *ever_fired
+        exp_samples: []
+
+  - name: a rounding error in the owned ratios is quiet
+    interval: 30s
+    input_series:
+      - series: n_and_i_owned_ratio{namespace="prod", group="feeds", instance="a"}
+        values: 0.9999999999x30
+    promql_expr_test:
+      - eval_time: 15m
+        expr: *ever_fired
+        exp_samples: []
+
+  - name: one expired lease is quiet
+    interval: 30s
+    input_series:
+      - series: n_and_i_changes_total{namespace="prod", group="feeds", instance="a", reason="expired"}
+        values: 0x9 1x20
+    promql_expr_test:
+      - eval_time: 15m
+        expr: *ever_fired
+        exp_samples: []
+
+  - name: six failures in one bad minute are quiet
+    interval: 30s
+    input_series:
+      - series: n_and_i_work_failed_total{namespace="prod", group="feeds", instance="a"}
+        values: 0x9 4 6x79
+    promql_expr_test:
+      - eval_time: 45m
+        expr: *ever_fired
+        exp_samples: []
+
+  - name: the store of production is down, while staging works
+    interval: 30s
+    input_series:
+      - series: n_and_i_owning{namespace="prod", group="feeds", instance="a"}
+        values: 1 0x20
+      - series: n_and_i_owned_ratio{namespace="prod", group="feeds", instance="a"}
+        values: 1 0x20
+      - series: n_and_i_registrations_total{namespace="prod", group="feeds", instance="a", outcome="not-executed"}
+        values: 0+6x21
+      - series: n_and_i_owning{namespace="staging", group="feeds", instance="b"}
+        values: 1x21
+      - series: n_and_i_owned_ratio{namespace="staging", group="feeds", instance="b"}
+        values: 1x21
+    promql_expr_test:
+      - eval_time: 3m
+        expr: &firing group by (alertname, namespace) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - { labels: '{alertname="NothingOwned", namespace="prod"}', value: 1 }
+          - { labels: '{alertname="RegistrationsFail", namespace="prod"}', value: 1 }
+      - eval_time: 10m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="NothingOwned", namespace="prod"}', value: 1 }
+          - { labels: '{alertname="PartNotOwned", namespace="prod"}', value: 1 }
+          - { labels: '{alertname="RegistrationsFail", namespace="prod"}', value: 1 }
+
+  - name: alerts fire without the label namespace
+    interval: 30s
+    input_series:
+      - series: n_and_i_owning{group="feeds", instance="a"}
+        values: 0x20
+      - series: up{instance="b"}
+        values: 1 0x19
+      - series: n_and_i_workers{group="feeds", instance="b"}
+        values: 1 stale
+    promql_expr_test:
+      - eval_time: 10m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="NothingOwned"}', value: 1 }
+          - { labels: '{alertname="WorkerDown"}', value: 1 }
+
+  - name: 2 of 251 partitions have no owner
+    interval: 30s
+    input_series:
+      - series: n_and_i_owned_ratio{namespace="prod", group="feeds", instance="a"}
+        values: 0.992x10
+    promql_expr_test:
+      - eval_time: 5m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="PartNotOwned", namespace="prod"}', value: 1 }
+
+  - name: 1 of 65,536 partitions has no owner
+    interval: 30s
+    input_series:
+      - series: n_and_i_owned_ratio{namespace="prod", group="feeds", instance="a"}
+        values: 0.9999847x10
+    promql_expr_test:
+      - eval_time: 5m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="PartNotOwned", namespace="prod"}', value: 1 }
+
+  - name: a new worker forms a group of its own
+    interval: 30s
+    input_series:
+      - series: n_and_i_owned_ratio{namespace="prod", group="feeds", instance="a"}
+        values: 1x20
+      - series: n_and_i_owned_ratio{namespace="prod", group="feeds", instance="b"}
+        values: _x10 1x10
+    promql_expr_test:
+      - eval_time: 10m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="TwoGroups", namespace="prod"}', value: 1 }
+
+  - name: a pod crashes again and again, with a growing backoff
+    interval: 30s
+    input_series:
+      - series: up{namespace="prod", instance="a"}
+        values: 1x9 0 1 0 0 1 0x4 1 0x9
+      - series: n_and_i_workers{namespace="prod", group="feeds", instance="a"}
+        values: 1x9 stale 1 stale _ 1 stale _x4 1 stale
+    promql_expr_test:
+      - eval_time: 11m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="WorkerDown", namespace="prod"}', value: 1 }
+      - eval_time: 15m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="WorkerDown", namespace="prod"}', value: 1 }
+
+  - name: leases keep expiring, although the worker registers often enough
+    interval: 30s
+    input_series:
+      - series: n_and_i_workers{namespace="prod", group="feeds", instance="a"}
+        values: 1x20
+      - series: n_and_i_interval_seconds{namespace="prod", group="feeds", instance="a"}
+        values: 5x20
+      - series: n_and_i_registrations_total{namespace="prod", group="feeds", instance="a", outcome="counted"}
+        values: 0+4x20
+      - series: n_and_i_changes_total{namespace="prod", group="feeds", instance="a", reason="expired"}
+        values: 0+1x20
+    promql_expr_test:
+      - eval_time: 6m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="WorkersStarve", namespace="prod"}', value: 1 }
+
+  - name: a worker rarely registers
+    interval: 30s
+    input_series:
+      - series: n_and_i_workers{namespace="prod", group="feeds", instance="a"}
+        values: 1x20
+      - series: n_and_i_interval_seconds{namespace="prod", group="feeds", instance="a"}
+        values: 5x20
+      - series: n_and_i_registrations_total{namespace="prod", group="feeds", instance="a", outcome="counted"}
+        values: 0+1x20
+    promql_expr_test:
+      - eval_time: 10m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="WorkersStarve", namespace="prod"}', value: 1 }
+
+  - name: one partition fails for 40 minutes, at its longest backoff
+    interval: 30s
+    input_series:
+      - series: n_and_i_work_failed_total{namespace="prod", group="feeds", instance="a"}
+        values: 0 5 6 7x2 8x2 9x2 10x2 11x2 12x2 13x2 14x2 15x2 16x2 17x2 18x2 19x2 20x2
+          21x2 22x2 23x2 24x2 25x2 26x2 27x2 28x2 29x2 30x2 31x2 32x2 33x12
+    promql_expr_test:
+      - eval_time: 8m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="WorkFails", namespace="prod"}', value: 1 }
+      - eval_time: 20m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="WorkFails", namespace="prod"}', value: 1 }
+      - eval_time: 40m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="WorkFails", namespace="prod"}', value: 1 }
+      - eval_time: 46m
+        expr: *firing
+        exp_samples: []
+
+  - name: a worker is not scraped
+    interval: 30s
+    input_series:
+      - series: n_and_i_workers{namespace="prod", group="feeds", instance="a"}
+        values: 1x10
+      - series: n_and_i_group_size{namespace="prod", group="feeds", instance="a"}
+        values: 2x10
+    promql_expr_test:
+      - eval_time: 5m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="UnknownWorkers", namespace="prod"}', value: 1 }
+
+  - name: the store refuses the password
+    interval: 30s
+    input_series:
+      - series: n_and_i_registrations_total{namespace="prod", group="feeds", instance="a", outcome="configuration"}
+        values: 0+6x10
+    promql_expr_test:
+      - eval_time: 5m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="RegistrationsRefused", namespace="prod"}', value: 1 }
+
+  - name: leases are renewed just before they end
+    interval: 30s
+    input_series:
+      - series: n_and_i_gap_seconds{namespace="prod", group="feeds", instance="a"}
+        values: 0.75x12
+      - series: n_and_i_lease_remaining_seconds_sum{namespace="prod", group="feeds", instance="a"}
+        values: 0+1x12
+      - series: n_and_i_lease_remaining_seconds_count{namespace="prod", group="feeds", instance="a"}
+        values: 0+6x12
+    promql_expr_test:
+      - eval_time: 6m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="GapTooSmall", namespace="prod"}', value: 1 }
+
+  - name: the clock of the store steps
+    interval: 30s
+    input_series:
+      - series: n_and_i_clock_steps_total{namespace="prod", group="feeds", instance="a"}
+        values: 0 1 1
+    promql_expr_test:
+      - eval_time: 1m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="ClockSteps", namespace="prod"}', value: 1 }
+
+  - name: work misses its drain deadline
+    interval: 30s
+    input_series:
+      - series: n_and_i_work_dropped_total{namespace="prod", group="feeds", instance="a"}
+        values: 0 1 1
+    promql_expr_test:
+      - eval_time: 1m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="WorkDropped", namespace="prod"}', value: 1 }
+
+  - name: a final save fails
+    interval: 30s
+    input_series:
+      - series: n_and_i_state_not_saved_total{namespace="prod", group="feeds", instance="a"}
+        values: 0 1 1
+    promql_expr_test:
+      - eval_time: 1m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="StateNotSaved", namespace="prod"}', value: 1 }
+
+  - name: saves keep failing
+    interval: 30s
+    input_series:
+      - series: n_and_i_storage_failures_total{namespace="prod", group="feeds", instance="a", operation="save"}
+        values: 0+2x10
+    promql_expr_test:
+      - eval_time: 5m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="StorageFails", namespace="prod"}', value: 1 }
+
+  - name: a worker stays slow
+    interval: 30s
+    input_series:
+      - series: n_and_i_slow_workers{namespace="prod", group="feeds", instance="a"}
+        values: 1x20
+    promql_expr_test:
+      - eval_time: 10m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="WorkerSlow", namespace="prod"}', value: 1 }
+
+  - name: a peer stays unreachable
+    interval: 30s
+    input_series:
+      - series: n_and_i_unreachable_peers{namespace="prod", group="feeds", instance="a"}
+        values: 1x6
+    promql_expr_test:
+      - eval_time: 3m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="PeerUnreachable", namespace="prod"}', value: 1 }
+
+  - name: a registry panics
+    interval: 30s
+    input_series:
+      - series: n_and_i_stops_total{namespace="prod", group="feeds", instance="a", reason="panicked"}
+        values: 0 1 1
+    promql_expr_test:
+      - eval_time: 1m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="WorkerPanicked", namespace="prod"}', value: 1 }
