@@ -16,7 +16,10 @@ groups:
       - alert: TwoGroups
         # Prometheus keeps a removed pod's last value for about two scrapes, so in a rollout the sum would count
         # a pod and its successor. The offset leaves out new pods until that value is gone.
-        expr: sum by (namespace, group) (n_and_i_owned_ratio and n_and_i_owned_ratio offset 150s) > 1.01
+        # With a range, a scrape that failed back then does not reset the alert.
+        expr: |
+          sum by (namespace, group) (n_and_i_owned_ratio
+            and last_over_time(n_and_i_owned_ratio[150s] offset 150s)) > 1.01
         for: 150s
         labels: { severity: page }
         annotations: { summary: "Tasks of {{ $labels.group }} have two owners" }
@@ -97,7 +100,7 @@ groups:
         # Counts the targets that have had a worker, and now fail most scrapes. The offset excuses a slow start.
         # The plain `up` leaves out targets that have been removed, as in a scale-down.
         expr: |
-          count by (namespace, group) (max_over_time(n_and_i_workers[1h] offset 150s)
+          count by (namespace, group) (max_over_time(n_and_i_workers[1d] offset 150s)
             and on (namespace, job, instance) (up and avg_over_time(up[5m]) < 0.5))
         for: 150s
         labels: { severity: page }

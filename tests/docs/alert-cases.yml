@@ -237,6 +237,32 @@ tests:
         exp_samples:
           - { labels: '{alertname="TwoGroups", namespace="prod"}', value: 1 }
 
+  - name: the group is split, and every tenth scrape of one worker fails
+    interval: 30s
+    input_series:
+      - series: n_and_i_owned_ratio{namespace="prod", group="feeds", instance="a"}
+        values: 1x30
+      - series: n_and_i_owned_ratio{namespace="prod", group="feeds", instance="b"}
+        values: 1x8 stale 1x8 stale 1x8 stale
+    promql_expr_test:
+      - eval_time: 14m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="TwoGroups", namespace="prod"}', value: 1 }
+
+  - name: a worker stays down for two hours
+    interval: 1m
+    input_series:
+      - series: up{namespace="prod", instance="a"}
+        values: 1x4 0x120
+      - series: n_and_i_workers{namespace="prod", group="feeds", instance="a"}
+        values: 1x4 stale
+    promql_expr_test:
+      - eval_time: 2h
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="WorkerDown", namespace="prod"}', value: 1 }
+
   - name: a pod crashes again and again, with a growing backoff
     interval: 30s
     input_series:

@@ -236,8 +236,8 @@ impl<S> Config<S> {
     ///   [standby](Config::with_standby) replaces the worker, it keeps working for half as long, or
     ///   stops at once if it has no address.
     /// - `false`: the worker releases its partitions at once, and they stay reserved for a
-    ///   successor for half an interval. That suits a Kubernetes StatefulSet, whose next process
-    ///   gets the same partitions back, so that no others move.
+    ///   successor for half an interval. A pod of a Kubernetes StatefulSet gets the same
+    ///   partitions back only if it returns within that time.
     #[must_use]
     #[doc(alias("departure", "notice", "vacancy"))]
     #[expect(clippy::doc_markdown, reason = "StatefulSet is no code")]
@@ -258,7 +258,7 @@ impl<S> Config<S> {
     /// registry. A gap above 0.125 leaves time to retry one registration that was not executed.
     /// Different gaps within a group are safe, but can change the order in which two workers
     /// register, so that they swap indices and pause. A rolling update that changes the gap allows
-    /// no hand-off. One such update cost twelve workers as much work as a pause of 45 seconds.
+    /// no hand-off. It can cost twelve workers as much work as a pause of roughly 45 seconds.
     ///
     /// After a connection reset, a worker retries at once. If the request itself was lost, the
     /// retry must arrive before the next worker's turn, or the group pauses. At the default gap,
