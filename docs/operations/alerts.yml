@@ -97,11 +97,12 @@ groups:
         labels: { severity: page }
         annotations: { summary: "A registry panicked in {{ $labels.group }}" }
       - alert: WorkerDown
-        # Counts the targets that have had a worker, and now fail most scrapes. The offset excuses a slow start.
+        # Counts the targets that have had a worker, and now fail most scrapes. The offsets excuse a slow start.
         # The plain `up` leaves out targets that have been removed, as in a scale-down.
+        # The label `pod`, if there is one, tells a new pod from an earlier one at the same address.
         expr: |
           count by (namespace, group) (max_over_time(n_and_i_workers[1d] offset 150s)
-            and on (namespace, job, instance) (up and avg_over_time(up[5m]) < 0.5))
+            and on (namespace, job, instance, pod) (up and up offset 150s and avg_over_time(up[5m]) < 0.5))
         for: 150s
         labels: { severity: page }
         annotations: { summary: "Workers of {{ $labels.group }} keep crashing, or do not answer" }

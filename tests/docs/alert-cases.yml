@@ -130,6 +130,34 @@ tests:
         expr: *ever_fired
         exp_samples: []
 
+  - name: a pod that starts slowly at the address of an earlier pod is quiet
+    interval: 1m
+    input_series:
+      - series: up{namespace="prod", instance="a", pod="old"}
+        values: 1x4 stale
+      - series: n_and_i_workers{namespace="prod", group="feeds", instance="a", pod="old"}
+        values: 1x4 stale
+      - series: up{namespace="prod", instance="a", pod="new"}
+        values: _x80 0x2 1x9
+      - series: n_and_i_workers{namespace="prod", group="feeds", instance="a", pod="new"}
+        values: _x83 1x9
+    promql_expr_test:
+      - eval_time: 90m
+        expr: *ever_fired
+        exp_samples: []
+
+  - name: a removed target that returns and takes two minutes to start is quiet
+    interval: 1m
+    input_series:
+      - series: up{namespace="prod", instance="a"}
+        values: 1x4 stale _x74 0 0 1x9
+      - series: n_and_i_workers{namespace="prod", group="feeds", instance="a"}
+        values: 1x4 stale _x76 1x9
+    promql_expr_test:
+      - eval_time: 90m
+        expr: *ever_fired
+        exp_samples: []
+
   - name: a rounding error in the owned ratios is quiet
     interval: 30s
     input_series:
