@@ -19,7 +19,7 @@ use crate::support::{Metric, histogram_of, page, quoted, recorded, table};
 const INTERVAL: Duration = Duration::from_secs(30);
 
 /// The labels that Prometheus adds to each series of a target.
-const TARGET_LABELS: [&str; 3] = ["instance", "job", "namespace"];
+const TARGET_LABELS: [&str; 4] = ["instance", "job", "namespace", "pod"];
 
 type Labels = BTreeSet<String>;
 
