@@ -1,31 +1,14 @@
 //! One failed request does not pause a group that shares by pairs.
 
-use n_and_i::{Lease, Registered, RegistrationError, Registry, Request};
+use n_and_i::{Lease, RegistrationError};
 use n_and_i_test_support::paused::{join, pairs, pass};
-use n_and_i_test_support::{Fault, Link, Server};
-
-/// A link that recognizes repeats, as the registries for Redis do.
-struct Idempotent(Link);
-
-impl Registry for Idempotent {
-    fn kind(&self) -> &'static str {
-        "idempotent"
-    }
-
-    fn recognizes_repeats(&self) -> bool {
-        true
-    }
-
-    async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
-        self.0.register(request).await
-    }
-}
+use n_and_i_test_support::{Fault, Server};
 
 #[tokio::test(start_paused = true)]
 async fn a_lost_request_a_lost_reply_and_a_refusal_end_no_lease() {
     let server = Server::new();
     let links = [(); 3].map(|()| server.link());
-    let mut workers = links.clone().map(|link| join(Idempotent(link), pairs("blips")));
+    let mut workers = links.clone().map(|link| join(link, pairs("blips")));
     pass(30.0).await;
     let mut leases = Vec::new();
     for peers in &mut workers {

@@ -118,7 +118,10 @@ async fn dropping_the_stream_ends_the_lease_and_cancels_registration_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_consumer_gets_only_the_latest_change_and_no_duplicate() {
-    let (tokio, registry, mut peers) = start();
+    let tokio = Tokio::with_tokio_clock();
+    // Without an idempotency key, one lost answer ends the lease.
+    let registry = Server::on(tokio.clone()).link().without_idempotency_keys();
+    let mut peers = discover_on(tokio.clone(), registry.clone(), config()).unwrap();
     let held = lease(&mut peers).await;
     // Lost and regained between two polls: one change, with a new lease.
     registry.plan([Fault::LoseAnswer]);

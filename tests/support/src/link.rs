@@ -20,15 +20,16 @@ pub use server::{Clock, Server};
 /// A connection to a registry that injects faults and records requests. Clones share their faults
 /// and records.
 ///
-/// It forwards registrations and lease requests. Views and hand-offs are optional for a registry,
-/// so a test opts in to them. It never forwards `Registry::may_own`, because the library must be
-/// safe with wrappers that omit it.
+/// It forwards registrations and lease requests. Views, with the list of groups, and hand-offs are
+/// optional for a registry, so a test opts in to them. It never forwards `Registry::may_own`,
+/// because the library must be safe with wrappers that omit it.
 #[derive(Clone)]
 pub struct Link<R = MemoryRegistry> {
     server: Server<R>,
     state: Arc<Mutex<State>>,
     keeps_leases: bool,
     keeps_places: bool,
+    allows_idempotency_keys: bool,
     lease_latency: Option<Duration>,
     /// The delay of each view request. `None` if the link serves no views.
     view_latency: Option<Duration>,
@@ -97,6 +98,7 @@ impl<R: Clone> Link<R> {
             state: Arc::default(),
             keeps_leases: true,
             keeps_places: true,
+            allows_idempotency_keys: true,
             lease_latency: None,
             view_latency: None,
         }
@@ -112,6 +114,13 @@ impl<R: Clone> Link<R> {
     #[must_use]
     pub fn pairs_only(self) -> Self {
         Self { keeps_leases: false, keeps_places: false, ..self }
+    }
+
+    /// Acts as an older registry, which does not [recognize repeats](Registry::recognizes_repeats).
+    /// A worker with pairs then cannot retry a registration that may have been counted.
+    #[must_use]
+    pub fn without_idempotency_keys(self) -> Self {
+        Self { allows_idempotency_keys: false, ..self }
     }
 
     /// Forwards view requests, each after a millisecond.
@@ -238,6 +247,14 @@ impl<R: Registry + Clone> Registry for Link<R> {
         "link"
     }
 
+    fn serves_pairs(&self) -> bool {
+        self.server.registry().serves_pairs()
+    }
+
+    fn recognizes_repeats(&self) -> bool {
+        self.allows_idempotency_keys && self.server.registry().recognizes_repeats()
+    }
+
     fn keeps_places(&self) -> bool {
         self.keeps_places
     }
@@ -313,6 +330,12 @@ impl<R: Registry + Clone> Registry for Link<R> {
         self.state().views.push(request.clone());
         self.server.clock.delay(latency).await;
         self.target()?.view(group, request).await
+    }
+
+    async fn groups(&self, prefix: &str) -> Result<Vec<String>, RegistrationError> {
+        let latency = self.view_latency.ok_or(RegistrationError::NoView { registry: "link" })?;
+        self.server.clock.delay(latency).await;
+        self.target()?.groups(prefix).await
     }
 
     async fn hand_off(

@@ -232,18 +232,27 @@ fn last_error_reports_why_a_worker_cannot_register() {
 }
 
 #[test]
-fn a_lost_reply_is_retried_within_the_lease_with_partitions_but_not_with_pairs() {
-    fn lose_an_answer<S: Debug>(config: Config<S>) -> (usize, bool, bool) {
-        let (_time, registry, mut driver, mut peers) = start_with(config);
+fn a_lost_reply_is_retried_within_the_lease_unless_it_could_be_counted_twice() {
+    fn lose_an_answer<S: Debug>(config: Config<S>, has_keys: bool) -> (usize, bool, bool) {
+        let time = Time::default();
+        let link = Server::on(time.clone()).link().legacy();
+        let registry = if has_keys { link } else { link.without_idempotency_keys() };
+        let (mut peers, driver) = n_and_i::discover(registry.clone(), time.clone(), config);
+        let mut driver = Driver::of(&time, driver);
         driver.run(INTERVAL * 5 / 2);
         let lease = change(&mut peers).lease().unwrap();
         registry.plan([Fault::LoseAnswer]);
-        // Asked for at 3.5, and perhaps again at 3.625; the lease ends at 3.65.
+        // Asked for at 3.5, and perhaps again by 3.625; the lease ends at 3.65.
         driver.run(INTERVAL * 5 / 4);
         (registry.calls().len(), lease.is_live(), poll_change(&mut peers).is_pending())
     }
-    assert_eq!(lose_an_answer(config()), (4, false, false));
-    assert_eq!(lose_an_answer(partitioned()), (5, true, true));
+    let has_keys = true;
+    assert_eq!(lose_an_answer(config(), has_keys), (5, true, true));
+
+    let has_keys = false;
+    assert_eq!(lose_an_answer(config(), has_keys), (4, false, false));
+    // The legacy protocol for partitions recognizes a repeat by the worker's id.
+    assert_eq!(lose_an_answer(partitioned(), has_keys), (5, true, true));
 }
 
 #[test]
