@@ -217,12 +217,14 @@ impl Group {
         let mut answer = Table::answer(&mut self.table, terms, &request, at, Some(self.server));
         self.notes.annotate(self.table.as_ref(), worker.id, &mut answer);
         if let Answer::Renewed(renewed) = &answer {
+            // Sample first, as the core's `Worker` does, so that the placer reacts to new failures
+            // with this renewal.
+            worker.sample(now, &self.loads);
             worker.placer.handle_renewal(
                 now,
                 renewed,
                 worker.is_leaving || worker.machine.is_drained(),
             );
-            worker.sample(now, &self.loads);
         }
         worker.machine.handle_answer(now, request.number, answer);
     }
