@@ -47,6 +47,8 @@ enum Rival {
 
 /// The work starts at 10.2 s, and is cut off at 22 s. Returns how often it started, and who serves
 /// in the end.
+///
+/// Asserts that a rival has taken over, because without a next owner no work could overlap.
 async fn cut_off<F: Future<Output = ()> + Send + 'static>(
     rival: Rival,
     work: fn(Partition, Ledger) -> F,
@@ -71,6 +73,9 @@ async fn cut_off<F: Future<Output = ()> + Send + 'static>(
     link.cut_for(16.0).await;
     pass(100.0).await;
     let workers = ledger.served_within(20.0).await.1;
+    if rival == Rival::StandsBy {
+        assert_eq!(workers, [2], "the rival has taken over");
+    }
     (starts.load(Relaxed), workers)
 }
 
@@ -213,20 +218,20 @@ async fn with_pairs_a_drain_window_closes_before_the_successor_begins() {
 
 #[tokio::test(start_paused = true)]
 async fn work_may_borrow_and_need_not_be_sync() {
-    fn is_send(_: impl Send) {}
+    fn assert_send(_: impl Send) {}
     let peers = || join(Server::new().link(), partitions(1));
     let (text, cell) = (String::from("a"), std::cell::Cell::new(0));
     let (text, other) = (&text, cell.clone());
-    is_send(peers().run_each(move |p| async move {
+    assert_send(peers().run_each(move |p| async move {
         cell.set(1);
         p.live().await;
         Err::<(), _>(text.as_str())
     }));
-    is_send(peers().run_each(spawned(move |_| async move {
+    assert_send(peers().run_each(spawned(move |_| async move {
         other.set(1);
         io::Result::Ok(())
     })));
-    is_send(async move {
+    assert_send(async move {
         let work = async move |p: Partition| {
             p.ended().await;
             Ok::<_, Box<dyn std::error::Error + Send + Sync>>(())
