@@ -51,7 +51,7 @@ fn start_six<S: Store>(world: &mut World<S>) {
         watch(world, SECOND * 2 / 5, is_bounded);
     }
     watch(world, INTERVAL * 5, is_bounded);
-    world.is_settled();
+    world.assert_settled();
 }
 
 pub fn a_restart_after_a_crash_leaves_the_others_alone<S: Store>() {
@@ -124,7 +124,7 @@ pub fn a_group_follows_a_plan_through_data_loss_and_shares_by_count_once_it_ends
         watch(&mut world, INTERVAL * 3, |owned| owned == [20, 4, 0]);
         (1..=3).for_each(|worker| world.plan(worker, None));
         world.run(INTERVAL * 4);
-        world.is_settled();
+        world.assert_settled();
     }
 }
 
@@ -141,7 +141,7 @@ pub fn a_drained_worker_owns_nothing_until_it_resumes<S: Store>() {
         watch(&mut world, INTERVAL * 3, |owned| owned == [0, 12, 12]);
         world.resume(1);
         world.run(INTERVAL * 4);
-        world.is_settled();
+        world.assert_settled();
 
         world.start();
         world.run(SECOND);

@@ -24,7 +24,7 @@ pub fn misbehave<S: Store>(runs: u64, intervals: u32, is_sure: impl Fn(u64) -> b
         world.run(INTERVAL * intervals);
         world.recover();
         world.run(INTERVAL * 14);
-        world.is_settled();
+        world.assert_settled();
     }
 }
 
@@ -255,7 +255,7 @@ pub fn upgrade_and_roll_back<S: Store>() {
             world.run(INTERVAL / 2);
             world.leave(worker);
             world.run(INTERVAL * 5);
-            world.is_settled();
+            world.assert_settled();
         }
         (world.lost(), world.moved)
     }

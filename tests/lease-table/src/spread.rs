@@ -30,7 +30,7 @@ pub fn assert_skew_at_most(leases: &[PartitionSet], limit: f64) {
 /// Runs the group until it is stable. Returns how many partitions have moved.
 pub fn settle<S: Store>(world: &mut World<S>) -> u32 {
     world.run(INTERVAL * 7);
-    world.is_settled();
+    world.assert_settled();
     std::mem::take(&mut world.moved)
 }
 

@@ -261,7 +261,7 @@ impl<S: Store> World<S> {
         world.processes.retain(|_, process| process.machine().terms() == terms(5));
         world.recover();
         world.run(INTERVAL * 30);
-        world.is_settled();
+        world.assert_settled();
     }
 
     /// A group in which every partition has an owner.
@@ -276,7 +276,7 @@ impl<S: Store> World<S> {
         let mut world = self;
         (0..workers).for_each(|_| world.start());
         world.run(INTERVAL * 10);
-        world.is_settled();
+        world.assert_settled();
         world.at(world.now, Event::Look);
         (world.moved, world.idle) = (0, 0);
         world

@@ -135,7 +135,7 @@ impl Watched {
     /// Waits until another server is the primary and may write.
     pub(crate) fn failed_over(&self) {
         self.setup.failed_over(self.broken);
-        self.setup.has_replicas(1);
+        self.setup.wait_for_replicas(1);
     }
 }
 

@@ -48,12 +48,12 @@ fn wrong_arguments_are_usage_errors() {
         (INSPECT, &["--owner-of", "a", "--watch"], &["'--owner-of <TASK>'", "'--watch'"]),
     ];
     for (command, arguments, expected) in table {
-        is_refused(&[*command, *arguments].concat(), expected);
+        assert_refused(&[*command, *arguments].concat(), expected);
     }
 }
 
 /// Asserts that the error contains every expected text and no password.
-fn is_refused(arguments: &[&str], expected: &[&str]) {
+fn assert_refused(arguments: &[&str], expected: &[&str]) {
     let mut program = Program::start(arguments);
     let status = program.end();
     let message = program.stderr().join("\n");
@@ -87,7 +87,7 @@ fn invalid_store_and_moved_from_options_are_usage_errors() {
     ];
     for (arguments, expected) in table {
         let start = ["exec", "--name", "x", "--interval", "1s"];
-        is_refused(&[&start[..], *arguments, &["--", "true"]].concat(), expected);
+        assert_refused(&[&start[..], *arguments, &["--", "true"]].concat(), expected);
     }
 }
 

@@ -68,7 +68,7 @@ fn settled_report(url: &str, more: &[&str]) -> Value {
 }
 
 /// Asserts that the findings match exactly these substrings.
-fn has_problems(report: &Value, expected: &[&str]) {
+fn assert_problems(report: &Value, expected: &[&str]) {
     let problems: Vec<_> = report["findings"].as_array().unwrap().iter().collect();
     assert_eq!(problems.len(), expected.len(), "{expected:?}: {report}");
     for (problem, words) in problems.iter().zip(expected) {

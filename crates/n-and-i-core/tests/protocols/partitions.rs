@@ -51,7 +51,7 @@ fn survives(is_sure: bool) {
         world.run(INTERVAL * 400);
         world.recover();
         world.run(INTERVAL * 14);
-        world.is_settled();
+        world.assert_settled();
         requests += world.requests;
     }
     println!("{requests} requests");

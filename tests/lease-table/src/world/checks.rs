@@ -84,7 +84,7 @@ impl<S: Store> World<S> {
     }
 
     /// Asserts that every partition has an owner, and that assignment sizes differ by at most one.
-    pub fn is_settled(&self) {
+    pub fn assert_settled(&self) {
         let owned = self.owned();
         let sum: u32 = owned.iter().sum();
         assert_eq!(sum, self.partitions, "{owned:?}");

@@ -19,7 +19,7 @@ pub enum Broken {
     /// An embedder ends a hold before its job ends.
     Hold,
     /// The expiry watermark advances after three quarters of a lease.
-    Over,
+    ExpiryWatermark,
     /// A new era frees unclaimed partitions immediately.
     Unclaimed,
     /// The registry does not notice that another server has taken over.
@@ -27,11 +27,11 @@ pub enum Broken {
     /// A worker uses unconfirmed grants from a registry that cannot detect data loss.
     SecondAnswer,
     /// A worker does not report its previous assignment.
-    Had,
+    PreviousAssignment,
     /// The registry does not notice an outage in which no worker could reach it.
     CutOff,
     /// A worker releases all of its partitions when some are revoked.
-    Need,
+    MinimalRelease,
     /// A worker that starts does not stand by.
     StandBy,
     /// A worker on other terms takes over at once.
@@ -67,7 +67,7 @@ impl<S: Store> World<S> {
                 answer = self.registry.answer(terms, &request, at, server);
             }
             (Some(Broken::SecondAnswer), Answer::NewEra { is_sure, .. }) => *is_sure = true,
-            (Some(Broken::Need), Answer::Renewed(renewed)) if renewed.give > 0 => {
+            (Some(Broken::MinimalRelease), Answer::Renewed(renewed)) if renewed.give > 0 => {
                 renewed.give = self.partitions;
             }
             (Some(Broken::Token), Answer::Renewed(renewed)) => {
@@ -88,7 +88,7 @@ impl<S: Store> World<S> {
         let Some(process) = self.processes.get_mut(&worker) else { return };
         process.sent = self.now;
         match self.broken {
-            Some(Broken::Over) => {
+            Some(Broken::ExpiryWatermark) => {
                 let is_over = |(_, at): &&(u64, u64)| self.now - at > LENGTH * 3 / 2;
                 let over = process.heard.iter().rfind(is_over).map_or(0, |(answer, _)| *answer);
                 request.over = request.over.max(over);
@@ -99,7 +99,9 @@ impl<S: Store> World<S> {
             Some(Broken::SecondAnswer) => {
                 request.latest = process.heard.last().map_or(0, |(answer, _)| *answer);
             }
-            Some(Broken::Had) if request.says != Says::Claims => request.had = PartitionSet::new(),
+            Some(Broken::PreviousAssignment) if request.says != Says::Claims => {
+                request.had = PartitionSet::new()
+            }
             Some(Broken::StandBy) if request.says == Says::StandsBy => request.says = Says::Stays,
             _ => {}
         }

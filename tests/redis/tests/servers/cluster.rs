@@ -94,7 +94,7 @@ async fn a_frozen_primary_is_replaced_and_its_return_counts_no_worker_twice() {
     cluster.resume(first);
     let resumed = scene.present_interval(cluster.node(promoted));
     eventually("it comes back as a replica", || cluster.replicates(first).then_some(()));
-    scene.no_ghosts(cluster.node(promoted), resumed).await;
+    scene.assert_no_ghosts(cluster.node(promoted), resumed).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -139,12 +139,12 @@ impl<'a> Hand<'a> {
         (result.map(|registered| registered.reply.index), executed)
     }
 
-    async fn is_counted_as(&self, index: u32) {
+    async fn assert_counted_as(&self, index: u32) {
         let (result, executed) = self.register().await;
         assert!(matches!((&result, executed), (Ok(found), 1) if *found == index), "{result:?}");
     }
 
-    async fn is_not_executed(&self, error: &str) {
+    async fn assert_not_executed(&self, error: &str) {
         let (result, executed) = self.register().await;
         let Err(RegistrationError::NotExecuted(cause)) = result else { panic!("{result:?}") };
         assert!(cause.to_string().contains(error), "{cause}");
@@ -158,25 +158,25 @@ async fn at_each_step_of_a_migration_a_call_is_executed_once_or_not_at_all() {
     let hand = Hand::new(&cluster);
     let interval = cluster.node(FIRST).present_interval(hand.group.interval());
     let counter = scripts::counter_key(&hand.group, interval);
-    hand.is_counted_as(0).await;
+    hand.assert_counted_as(0).await;
 
     let migration = cluster.begin_migration(cluster.slot(hand.group.name()), SECOND);
-    hand.is_counted_as(1).await;
+    hand.assert_counted_as(1).await;
     assert!(migration.move_key(&counter));
-    hand.is_not_executed("non local key").await;
+    hand.assert_not_executed("non local key").await;
     assert!(migration.move_key(&scripts::guard_key(&hand.group)));
-    hand.is_not_executed("ASK").await;
-    hand.is_not_executed("ASK").await;
+    hand.assert_not_executed("ASK").await;
+    hand.assert_not_executed("ASK").await;
     migration.finish();
     // Wait until all nodes know of the migration, or the next call could reach an outdated one.
     cluster.settled();
-    hand.is_counted_as(2).await;
-    hand.is_counted_as(3).await;
+    hand.assert_counted_as(2).await;
+    hand.assert_counted_as(3).await;
 
     cluster.begin_migration(cluster.slot(hand.group.name()), FIRST).finish();
-    hand.is_not_executed("MOVED").await;
+    hand.assert_not_executed("MOVED").await;
     cluster.settled();
-    hand.is_counted_as(4).await;
+    hand.assert_counted_as(4).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -184,7 +184,7 @@ async fn a_connection_closed_while_idle_fails_one_call_with_resp2_and_none_with_
     let cluster = RedisCluster::start();
     for (protocol, executed) in [(RESP2, 0), (RESP3, 1)] {
         let hand = Hand { registry: registry(&cluster, protocol), ..Hand::new(&cluster) };
-        hand.is_counted_as(0).await;
+        hand.assert_counted_as(0).await;
         // The test keeps one connection to the node. If it opened one for each command, the server
         // could still list the previous one, which would pass for the registry's new connection.
         let mut node = cluster.node(FIRST).client().get_connection().unwrap();
@@ -213,7 +213,7 @@ async fn a_connection_closed_while_idle_fails_one_call_with_resp2_and_none_with_
         };
         let unknown = matches!(result, Err(RegistrationError::Unknown(_)));
         assert_eq!((found, unknown), (executed, executed == 0), "{protocol:?}: {result:?}");
-        hand.is_counted_as(u32::try_from(1 + executed).unwrap()).await;
+        hand.assert_counted_as(u32::try_from(1 + executed).unwrap()).await;
     }
 }
 
@@ -227,9 +227,9 @@ async fn the_retries_and_timeouts_of_the_cluster_builder_are_overridden() {
         .use_protocol(RESP3);
     let registry = RedisRegistry::from_cluster(builder).unwrap();
     let hand = Hand { registry, ..Hand::new(&cluster) };
-    hand.is_counted_as(0).await;
+    hand.assert_counted_as(0).await;
     cluster.begin_migration(cluster.slot(hand.group.name()), SECOND).finish();
-    hand.is_not_executed("MOVED").await;
+    hand.assert_not_executed("MOVED").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -268,7 +268,7 @@ async fn the_minimal_acl_permissions_are_enough() {
     }
     let builder = ClusterClientBuilder::new(cluster.urls()).username("worker").password("secret");
     let registry = RedisRegistry::from_cluster(builder).unwrap();
-    Hand { registry, ..hand }.is_counted_as(0).await;
+    Hand { registry, ..hand }.assert_counted_as(0).await;
 }
 
 #[test]

@@ -117,7 +117,7 @@ async fn workers_follow_sentinels_away_from_a_frozen_primary() {
     // The old primary wakes up, and still believes that it is the primary.
     setup.server(first).resume();
     let resumed = scene.present_interval(setup.server(second));
-    scene.no_ghosts(setup.server(second), resumed).await;
+    scene.assert_no_ghosts(setup.server(second), resumed).await;
 }
 
 #[tokio::test]

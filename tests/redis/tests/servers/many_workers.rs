@@ -44,11 +44,11 @@ async fn check<S: Sharing>(server: &RedisServer, group: &Group<S>) {
     .await;
 }
 
-/// Requires only half of the workers to have owned a pair. Their turns are milliseconds apart,
-/// so on a busy machine neighbours swap indices, which costs both their leases.
+/// Requires only half of the indices to have had an owner. The workers' turns are milliseconds
+/// apart, so on a busy machine neighbours swap indices, which costs both their leases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long run in real time"]
-async fn workers_with_pairs_are_counted_once_and_get_leases() {
+async fn with_pairs_the_count_reaches_the_group_size_and_at_least_half_the_indices_get_owners() {
     let server = RedisServer::start();
     let config = config();
     let group = joined(&server, &config);

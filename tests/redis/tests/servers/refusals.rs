@@ -115,7 +115,7 @@ fn grant(server: &RedisServer, name: &str, commands: &[&str]) -> RedisRegistry {
     RedisRegistry::from_client(redis::Client::open(url).unwrap())
 }
 
-async fn are_enough<S: Sharing>(config: Config<S>, commands: &[&str]) -> RedisServer {
+async fn assert_sufficient<S: Sharing>(config: Config<S>, commands: &[&str]) -> RedisServer {
     let server = RedisServer::start();
     let log = Log::default();
     let _logging = tracing::subscriber::set_default(log.clone());
@@ -159,8 +159,8 @@ async fn are_enough<S: Sharing>(config: Config<S>, commands: &[&str]) -> RedisSe
 #[tokio::test]
 async fn the_minimal_acl_permissions_are_enough() {
     let config = Config::new("least", Duration::from_millis(300)).unwrap().with_gap(0.4).unwrap();
-    are_enough(config.clone(), &PAIRS).await;
-    are_enough(config.with_partitions(12).unwrap(), &PARTITIONS).await;
+    assert_sufficient(config.clone(), &PAIRS).await;
+    assert_sufficient(config.with_partitions(12).unwrap(), &PARTITIONS).await;
 }
 
 #[tokio::test]

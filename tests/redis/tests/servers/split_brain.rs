@@ -101,7 +101,7 @@ async fn split_and_heal<S: Sharing>(config: &Config<S>, replicas: Replicas) {
     setup.heal();
     eventually("the old primary is demoted", || has_role(old_primary, "slave").then_some(()));
     route.redirect(new_primary.port());
-    setup.has_replicas(replicas.total);
+    setup.wait_for_replicas(replicas.total);
     group.settled().await;
 
     check_one_owner(&group.spans());

@@ -99,7 +99,7 @@ impl Scene {
     ///
     /// Waits until more than three intervals have passed since the interval `from`, and checks the
     /// two latest closed counters.
-    pub async fn no_ghosts(&self, server: &RedisServer, from: u64) {
+    pub async fn assert_no_ghosts(&self, server: &RedisServer, from: u64) {
         let later = || (self.present_interval(server) > from + 3).then_some(());
         eventually_async("some intervals pass", later).await;
         for interval in from.max(self.present_interval(server) - 2)..self.present_interval(server) {

@@ -180,7 +180,7 @@ impl SentinelSetup {
     }
 
     /// Waits until the primary has this many replicas in step.
-    pub fn has_replicas(&self, count: usize) {
+    pub fn wait_for_replicas(&self, count: usize) {
         eventually("the primary has its replicas", || (self.replicas() == count).then_some(()));
     }
 

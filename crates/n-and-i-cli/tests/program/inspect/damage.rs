@@ -5,7 +5,7 @@ use n_and_i_test_support::RedisServer;
 use serde_json::{Value, json};
 
 use super::scripted::{Store, Worker};
-use super::{has_problems, report};
+use super::{assert_problems, report};
 
 /// Returns two workers that own two partitions each.
 fn two_owners(store: &Store) -> [Worker<'_>; 2] {
@@ -37,13 +37,13 @@ fn a_deleted_worker_record_is_a_finding_until_the_groups_redis_key_is_deleted() 
     let [mut first, mut second] = two_owners(&store);
     delete_field(&store, &format!("w{}", second.request.worker));
     let unreadable = report(&store.url(), &[]);
-    has_problems(&unreadable, &["the workers' script fails on the lease table"]);
+    assert_problems(&unreadable, &["the workers' script fails on the lease table"]);
     assert_advises_deleting_the_key(&unreadable);
 
     // The worker's next request creates a new record, without its partitions.
     second.ask(Says::Stays, "");
     let seen = report(&store.url(), &[]);
-    has_problems(&seen, &["the lease table has lost 2 partitions"]);
+    assert_problems(&seen, &["the lease table has lost 2 partitions"]);
     assert_advises_deleting_the_key(&seen);
     assert_eq!(seen["work"], json!({ "status": "some", "text": "2 of 4 partitions served" }));
     assert_eq!(seen["ownerless"], json!([{ "partitions": [2, 3], "reason": "missing" }]));
@@ -54,7 +54,7 @@ fn a_deleted_worker_record_is_a_finding_until_the_groups_redis_key_is_deleted() 
     first.request.over = first.latest;
     first.ask(Says::Stays, "");
     let healed = report(&store.url(), &[]);
-    has_problems(&healed, &[]);
+    assert_problems(&healed, &[]);
     assert_eq!(healed["work"]["text"], "4 of 4 partitions served");
 }
 
@@ -64,7 +64,7 @@ fn a_deleted_field_of_the_lease_table_is_a_finding() {
         let store = Store::Redis(RedisServer::start());
         two_owners(&store);
         delete_field(&store, field);
-        has_problems(&report(&store.url(), &[]), &["the workers' script fails"]);
+        assert_problems(&report(&store.url(), &[]), &["the workers' script fails"]);
     }
 }
 
@@ -74,5 +74,5 @@ fn a_table_that_the_user_may_not_read_is_not_damaged() {
     two_owners(&store);
     server(&store).command::<String>(&["ACL", "SETUSER", "default", "-hmget"]);
     let seen = report(&store.url(), &["--partitions", "4"]);
-    has_problems(&seen, &["Redis refuses what workers need"]);
+    assert_problems(&seen, &["Redis refuses what workers need"]);
 }

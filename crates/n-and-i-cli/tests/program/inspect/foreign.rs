@@ -7,7 +7,7 @@ use n_and_i::partitions::Says;
 use n_and_i_test_support::{FaultProxy, RedisServer, eventually};
 
 use super::scripted::{Store, Worker};
-use super::{has_problems, report, settled_report, worker};
+use super::{assert_problems, report, settled_report, worker};
 use crate::child::Program;
 
 const HOUR: u64 = 3_600;
@@ -31,7 +31,7 @@ fn count(server: &RedisServer, interval_seconds: u64, age: u64) {
 }
 
 fn assert_problems(url: &str, expected: &[&str]) {
-    has_problems(&report(url, &["--prefix", PREFIX]), expected);
+    assert_problems(&report(url, &["--prefix", PREFIX]), expected);
 }
 
 #[test]
@@ -71,12 +71,12 @@ fn the_counters_of_a_former_group_are_not_a_finding() {
 fn a_counter_with_a_different_interval_is_a_finding_in_pairs_mode() {
     let server = RedisServer::start();
     let _worker = worker(&server.url(), None);
-    has_problems(&settled_report(&server.url(), &[]), &[]);
+    assert_problems(&settled_report(&server.url(), &[]), &[]);
 
     let hour = server.present_interval(Duration::from_secs(HOUR));
     server.command::<u64>(&["INCR", &format!("{{x}}:{hour}")]);
     let report = settled_report(&server.url(), &[]);
-    has_problems(&report, &["the group has another interval: both own every task"]);
+    assert_problems(&report, &["the group has another interval: both own every task"]);
     let remedy = report["findings"][0]["remedy"].as_str().unwrap();
     assert!(remedy.contains("may be left from your own former workers"), "{remedy}");
 }

@@ -4,7 +4,7 @@ use n_and_i_test_support::{RedisServer, eventually};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{WAYS, has_problems, look, report, settled_report, settles, worker};
+use super::{WAYS, assert_problems, look, report, settled_report, settles, worker};
 use crate::child::Program;
 
 /// Writes the data of a group for the next minutes, so that no worker has to register in time. An
@@ -49,7 +49,7 @@ fn inspect_reports_a_group_as_absent_and_then_as_settled() {
         server.command::<String>(&["FLUSHALL"]);
         let _workers = [worker(&url, partitions), worker(&url, partitions)];
         let settled = settles(&server, 2);
-        has_problems(&settled, &[]);
+        assert_problems(&settled, &[]);
         let sharing = if partitions.is_some() { "12 partitions" } else { "pairs" };
         assert_eq!((&settled["sharing"], &settled["interval_ms"]), (&json!(sharing), &json!(500)));
         let text = eventually("people are told, too", || {
@@ -60,7 +60,7 @@ fn inspect_reports_a_group_as_absent_and_then_as_settled() {
         assert!(text.contains(&format!("\ngroup      x, {sharing}, interval 500ms\n")), "{text}");
         assert!(text.contains("findings   none"), "{text}");
         let refusing = settled_report(&url, &["--partitions", "13"]);
-        has_problems(&refusing, &[&format!("the group shares by {sharing}: it refuses")]);
+        assert_problems(&refusing, &[&format!("the group shares by {sharing}: it refuses")]);
 
         let (_, text) = look(&url, &["--prefix", "prod:"]);
         assert!(
@@ -158,7 +158,7 @@ fn a_read_only_user_can_inspect_a_group() {
         write_group(&server, partitions, ["2", "2"]);
         let report = report(&url, &[]);
         // A worker would need more.
-        has_problems(&report, &["Redis refuses what workers need: "]);
+        assert_problems(&report, &["Redis refuses what workers need: "]);
         // Redis may retain only one interval of a partitioned group, so `inspect` waits for the
         // next.
         assert!(report["closed"].as_array().unwrap().len() >= 2, "{report}");

@@ -7,7 +7,7 @@ use n_and_i_test_support::RedisServer;
 use serde_json::{Value, json};
 
 use super::scripted::{Store, Worker};
-use super::{has_problems, look, report};
+use super::{assert_problems, look, report};
 
 /// The released version's standby script.
 const RELEASED: &str = include_str!("../../../../../tests/released/scripts/hand-off.lua");
@@ -83,7 +83,7 @@ fn reported_assignments_match_the_lease_table() {
         let lost = without(&[0, 1], "perhaps-leased");
         assert_eq!(seen(&store), json!(["changing", [["second", [2, 3]]], [], lost]));
         // The first worker may still be working, and reclaim its partitions when it renews.
-        has_problems(&report(&store.url(), &[]), &[]);
+        assert_problems(&report(&store.url(), &[]), &[]);
         second.ask(Says::Leaves, "2-3");
     }
 }
@@ -228,7 +228,7 @@ fn workers_refused_for_their_config_or_version_are_reported_with_the_reason() {
             assert!(answer.starts_with("terms "), "{answer}");
             refused.push("1 worker is refused: the group is run by another version of n-and-i");
         }
-        has_problems(&report(&store.url(), &[]), &refused);
+        assert_problems(&report(&store.url(), &[]), &refused);
     }
 }
 
@@ -242,7 +242,10 @@ fn inspect_does_not_advise_deleting_a_group_that_a_newer_version_runs() {
     let newer = table.replacen(" 2 ", " 3 ", 1);
     server.command::<u64>(&["HSET", "{x}:guard", "table", &newer]);
     let seen = report(&store.url(), &[]);
-    has_problems(&seen, &["run by another version of n-and-i, which this program does not know"]);
+    assert_problems(
+        &seen,
+        &["run by another version of n-and-i, which this program does not know"],
+    );
     assert!(!seen.to_string().contains("delete"), "{seen}");
 }
 

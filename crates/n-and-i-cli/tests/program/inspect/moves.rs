@@ -7,7 +7,7 @@ use n_and_i_test_support::{RedisServer, eventually};
 use serde_json::json;
 
 use super::scripted::{Store, Worker};
-use super::{has_problems, look, report};
+use super::{assert_problems, look, report};
 use crate::child::Program;
 
 #[test]
@@ -44,12 +44,12 @@ fn after_a_migration_the_old_registry_shows_no_owner_and_reports_refused_workers
     guard.request.over = 1;
     guard.ask(Says::Stays, "");
     let seen = report(&url, &[]);
-    has_problems(&seen, &[]);
+    assert_problems(&seen, &[]);
     assert_eq!((&seen["state"], &seen["sharing"]), (&json!("moved"), &json!(null)));
     assert!(look(&url, &[]).1.contains("\nmove       1 new worker is keeping old workers out"));
     let mut owner = Program::start(&["inspect", "--name=x", "--redis", &url, "--owner-of=1"]);
     assert!(!owner.end().success());
 
     Worker::new(&store, "straggler", 4);
-    has_problems(&report(&url, &[]), &["1 worker is refused: the group has moved"]);
+    assert_problems(&report(&url, &[]), &["1 worker is refused: the group has moved"]);
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use sqlx::{Connection, PgConnection};
 
 use super::scripted::{Store, Worker};
-use super::{comes_to_find, has_problems, look, report};
+use super::{assert_problems, comes_to_find, look, report};
 use crate::child::Program;
 use crate::database::Database;
 
@@ -30,7 +30,7 @@ fn inspect_follows_a_group_from_its_first_join_to_its_last_leave() {
     watch.wait_for(" s  settled: 1 worker");
     drop(watch);
     let seen = report(&url, &[]);
-    has_problems(&seen, &[]);
+    assert_problems(&seen, &[]);
     assert_eq!(seen["workers"][0]["partitions"], json!([0, 1, 2, 3]), "{seen}");
     assert_eq!(
         (&seen["server"]["product"], &seen["server"]["role"]),
@@ -42,7 +42,7 @@ fn inspect_follows_a_group_from_its_first_join_to_its_last_leave() {
     let (code, text) = look(&url, &["--prefix", "prod:"]);
     assert!(text.contains("\nsimilar    x\n"), "{text}");
     assert_eq!(code, Some(3));
-    has_problems(
+    assert_problems(
         &report(&url, &["--partitions", "5"]),
         &["the group shares by 4 partitions: it refuses"],
     );
@@ -58,15 +58,15 @@ fn schema_and_privilege_problems_are_findings_with_a_remedy() {
     let database = Database::new();
     let url = database.url();
     let seen = report(&url, &[]);
-    has_problems(&seen, &["the database lacks what workers need: "]);
+    assert_problems(&seen, &["the database lacks what workers need: "]);
     assert_eq!(seen["state"], "absent");
 
     database.execute(PostgresRegistry::SCHEMA);
-    has_problems(&report(&url, &[]), &[]);
+    assert_problems(&report(&url, &[]), &[]);
     let user = database.name();
     database.execute(&format!("CREATE ROLE {user} LOGIN"));
     let seen = report(&database.url_of(user), &[]);
-    has_problems(&seen, &["PostgreSQL refuses what workers need: "]);
+    assert_problems(&seen, &["PostgreSQL refuses what workers need: "]);
     let remedy = seen["findings"][0]["remedy"].as_str().unwrap();
     assert!(remedy.starts_with("GRANT USAGE ON SCHEMA n_and_i"), "{remedy}");
     // A read-only user.
@@ -74,18 +74,18 @@ fn schema_and_privilege_problems_are_findings_with_a_remedy() {
         "GRANT USAGE ON SCHEMA n_and_i TO {user}; GRANT SELECT ON ALL TABLES IN SCHEMA n_and_i TO {user}"
     ));
     let seen = report(&database.url_of(user), &[]);
-    has_problems(&seen, &["PostgreSQL refuses what workers need: "]);
+    assert_problems(&seen, &["PostgreSQL refuses what workers need: "]);
     assert_eq!(seen["state"], "absent");
     database.execute(&remedy.replace("TO worker", &format!("TO {user}")));
-    has_problems(&report(&database.url_of(user), &[]), &[]);
+    assert_problems(&report(&database.url_of(user), &[]), &[]);
 
     database.execute("CREATE TABLE n_and_i.groups_2 ()");
     let seen = report(&url, &[]);
-    has_problems(&seen, &["it has the table n_and_i.groups_2"]);
+    assert_problems(&seen, &["it has the table n_and_i.groups_2"]);
     database.execute(advised(&seen["findings"][0], "DROP"));
     database.execute(PostgresRegistry::SCHEMA);
-    has_problems(&report(&url, &[]), &[]);
-    has_problems(&report(&format!("{url}x"), &[]), &["does not exist"]);
+    assert_problems(&report(&url, &[]), &[]);
+    assert_problems(&report(&format!("{url}x"), &[]), &["does not exist"]);
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn schema_and_privilege_problems_are_findings_with_a_remedy() {
 fn a_replica_or_an_unreachable_server_is_reported_without_the_password() {
     let mut server = PostgresServer::start();
     let replica = server.start_replica();
-    has_problems(&report(&replica.url("postgres"), &[]), &["this is a replica"]);
+    assert_problems(&report(&replica.url("postgres"), &[]), &["this is a replica"]);
     assert!(!look(&server.url("postgres"), &[]).1.contains("former primary"));
     server.fail_over(replica);
     let (_, text) = look(&server.url("postgres"), &[]);
@@ -101,7 +101,10 @@ fn a_replica_or_an_unreachable_server_is_reported_without_the_password() {
     server.stop();
     let url = server.url("postgres").replace("postgres@", "postgres:hunter2@");
     let seen = report(&url, &[]);
-    has_problems(&seen, &[&format!("PostgreSQL at 127.0.0.1:{} cannot be asked: ", server.port())]);
+    assert_problems(
+        &seen,
+        &[&format!("PostgreSQL at 127.0.0.1:{} cannot be asked: ", server.port())],
+    );
     assert!(seen["state"].is_null() && !seen.to_string().contains("hunter2"), "{seen}");
 }
 
@@ -112,7 +115,7 @@ fn a_server_that_refuses_to_tell_its_replay_position_is_inspected() {
     // The catalog belongs to this database alone.
     database.execute("ALTER FUNCTION pg_catalog.pg_last_wal_replay_lsn() RENAME TO refused");
     let seen = report(&database.url(), &[]);
-    has_problems(&seen, &[]);
+    assert_problems(&seen, &[]);
     assert_eq!(seen["state"], "absent");
 }
 
@@ -122,7 +125,7 @@ fn inspect_reports_duplicate_rows_and_schema_damage_after_a_database_restore() {
     let finds = |sql: &str, problems: &[&str]| {
         database.execute(sql);
         let seen = report(&database.url(), &[]);
-        has_problems(&seen, problems);
+        assert_problems(&seen, problems);
         seen
     };
     let request = "SELECT n_and_i.renew_1('{x}', 100000, 4, gen_random_uuid(), 1, (SELECT era FROM n_and_i.groups_1), 0, 0);";
@@ -160,18 +163,18 @@ fn a_revoked_execute_privilege_and_a_read_only_fence_are_findings() {
         REVOKE EXECUTE ON ALL ROUTINES IN SCHEMA n_and_i FROM PUBLIC"
     ));
     let seen = report(&database.url_of(name), &[]);
-    has_problems(&seen, &["lacks EXECUTE on add_note_columns_1, admit_1, "]);
+    assert_problems(&seen, &["lacks EXECUTE on add_note_columns_1, admit_1, "]);
     database.execute(
         &seen["findings"][0]["remedy"].as_str().unwrap().replace("the workers' user", name),
     );
-    has_problems(&report(&database.url_of(name), &[]), &[]);
+    assert_problems(&report(&database.url_of(name), &[]), &[]);
 
     database.execute(&format!("ALTER DATABASE {name} SET default_transaction_read_only = on"));
-    has_problems(&report(&url, &[]), &["fenced for a cut-over"]);
+    assert_problems(&report(&url, &[]), &["fenced for a cut-over"]);
     database.execute(&format!(
         "BEGIN READ WRITE; ALTER DATABASE {name} RESET default_transaction_read_only; COMMIT"
     ));
-    has_problems(&report(&url, &[]), &[]);
+    assert_problems(&report(&url, &[]), &[]);
 }
 
 #[test]
@@ -184,7 +187,7 @@ fn a_missing_synchronous_standby_and_a_stuck_commit_are_named() {
     };
     let install = format!("SET synchronous_commit = local; {}", PostgresRegistry::SCHEMA);
     assert!(psql(&install).wait().unwrap().success());
-    has_problems(&report(&url, &[]), &["no synchronous standby"]);
+    assert_problems(&report(&url, &[]), &["no synchronous standby"]);
 
     let mut stuck = psql("UPDATE n_and_i.groups_1 SET token = 1; CREATE TABLE logged ()");
     let seen = eventually("the commit is named", || {
@@ -192,7 +195,7 @@ fn a_missing_synchronous_standby_and_a_stuck_commit_are_named() {
     });
     assert!(psql(advised(&seen["findings"][1], "SELECT")).wait().unwrap().success());
     stuck.wait().unwrap();
-    has_problems(&report(&url, &[]), &["no synchronous standby"]);
+    assert_problems(&report(&url, &[]), &["no synchronous standby"]);
     server.kill();
 }
 
@@ -210,7 +213,7 @@ fn a_session_that_keeps_a_lock_is_named_to_a_user_who_cannot_see_its_activity() 
     Worker::sole_owner(&store, "", "x");
     // A reader, such as a dump, blocks nobody.
     let reader = hold(database, "BEGIN; SELECT FROM n_and_i.groups_1");
-    has_problems(&report(&url, &[]), &[]);
+    assert_problems(&report(&url, &[]), &[]);
     drop(reader);
 
     expire(database, "x");
@@ -268,7 +271,7 @@ fn a_row_lock_is_reported_only_for_the_group_that_it_blocks() {
     let sharers = [hold(database, share), hold(database, share)];
     let finding = |pid| format!("process {pid} keeps a lock");
 
-    has_problems(&report(&url, &[]), &[]);
+    assert_problems(&report(&url, &[]), &[]);
     assert_eq!(inspect("--name=misspelt").0, Some(3));
     let (code, text) = eventually("the exclusive lock is named", || {
         Some(inspect("--name=locked")).filter(|(_, text)| text.contains(&finding(pid)))

@@ -2,25 +2,25 @@
 
 use n_and_i_test_support::{RedisServer, eventually};
 
-use super::{comes_to_find, has_problems, look, report, settles, worker};
+use super::{assert_problems, comes_to_find, look, report, settles, worker};
 
 #[test]
 fn unsafe_memory_settings_are_findings() {
     let server = RedisServer::start_with(&["--maxmemory", "1gb"]);
-    has_problems(&report(&server.url(), &[]), &[]);
+    assert_problems(&report(&server.url(), &[]), &[]);
     for (setting, value, safe, problem) in [
         ("maxmemory-policy", "allkeys-lru", "noeviction", "maxmemory-policy is allkeys-lru"),
         ("maxmemory-policy", "volatile-ttl", "noeviction", "maxmemory-policy is volatile-ttl"),
         ("maxmemory", "100kb", "0", "the memory is full"),
     ] {
         server.command::<String>(&["CONFIG", "SET", setting, value]);
-        has_problems(&report(&server.url(), &[]), &[problem]);
+        assert_problems(&report(&server.url(), &[]), &[problem]);
         let (code, text) = look(&server.url(), &[]);
         assert!(text.contains(&format!("\nWRONG      {problem}")), "{text}");
         assert!(text.contains("\n           -> ") && code == Some(1), "{text}");
         server.command::<String>(&["CONFIG", "SET", setting, safe]);
     }
-    has_problems(&report(&server.url(), &[]), &[]);
+    assert_problems(&report(&server.url(), &[]), &[]);
 }
 
 #[test]
@@ -32,7 +32,7 @@ fn an_eviction_policy_without_a_memory_limit_is_a_note() {
 
     server.command::<String>(&["CONFIG", "SET", "maxmemory", "1gb"]);
     let seen = report(&server.url(), &[]);
-    has_problems(&seen, &["maxmemory-policy is allkeys-lru"]);
+    assert_problems(&seen, &["maxmemory-policy is allkeys-lru"]);
     assert_eq!(seen["notes"].to_string(), "[]");
     assert!(seen["findings"][0]["remedy"].to_string().contains("provider's settings"), "{seen}");
 }
@@ -47,9 +47,9 @@ fn a_replica_and_an_unsafe_min_replicas_to_write_are_findings() {
         let info: String = replica.command(&["INFO", "replication"]);
         info.contains("master_link_status:up").then_some(())
     });
-    has_problems(&report(&primary.url(), &[]), &["no min-replicas-to-write"]);
+    assert_problems(&report(&primary.url(), &[]), &["no min-replicas-to-write"]);
     let seen = report(&replica.url(), &[]);
-    has_problems(&seen, &["this is a replica: workers cannot register here"]);
+    assert_problems(&seen, &["this is a replica: workers cannot register here"]);
     assert!(seen.to_string().contains(&format!("the primary, 127.0.0.1 port {port}")), "{seen}");
 
     let comes_to_see = |wanted: &str, problems: &[&str]| {
@@ -84,7 +84,7 @@ fn a_redis_key_named_guard_with_invalid_contents_is_a_finding() {
     ] {
         server.command::<String>(&["FLUSHALL"]);
         server.command::<redis::Value>(words);
-        has_problems(&report(&server.url(), &[]), problems);
+        assert_problems(&report(&server.url(), &[]), problems);
     }
 }
 
@@ -94,7 +94,7 @@ fn an_unresponsive_server_is_a_finding() {
     server.suspend();
     let seen = report(&server.url(), &[]);
     server.resume();
-    has_problems(&seen, &["timed out"]);
+    assert_problems(&seen, &["timed out"]);
     assert!(seen["findings"][0]["remedy"].to_string().contains("DNS resolver"), "{seen}");
     assert!(seen["state"].is_null(), "{seen}");
 
@@ -129,7 +129,7 @@ fn a_group_survives_a_failover_once_the_suggested_redis_settings_are_applied() {
     };
     let remedies = || {
         let seen = report(&primary.url(), &[]);
-        has_problems(&seen, &["maxmemory-policy", "no min-replicas-to-write"]);
+        assert_problems(&seen, &["maxmemory-policy", "no min-replicas-to-write"]);
         [0, 1].map(|index| seen["findings"][index]["remedy"].as_str().unwrap().to_owned())
     };
     follow(&first, &primary);
@@ -160,7 +160,7 @@ fn a_group_survives_a_failover_once_the_suggested_redis_settings_are_applied() {
     primary.kill();
     first.command::<String>(&["REPLICAOF", "NO", "ONE"]);
     // This is all that a set-up with one replica would have left.
-    has_problems(&report(&first.url(), &[]), &["NOREPLICAS"]);
+    assert_problems(&report(&first.url(), &[]), &["NOREPLICAS"]);
     follow(&second, &first);
     let _worker = worker(&as_worker(&first), Some(4));
     settles(&first, 1);

@@ -4,7 +4,7 @@ use n_and_i_test_support::{RedisServer, eventually};
 use serde_json::Value;
 
 use super::service::Service;
-use super::{WAYS, has_problems, nothing_stays, report, settled_report, settles, worker};
+use super::{WAYS, assert_problems, nothing_stays, report, settled_report, settles, worker};
 use crate::child::Program;
 
 /// The ACLs for pairs and for partitions, as listed in docs/operations/redis.md.
@@ -29,7 +29,7 @@ fn each_listed_permission_is_required_and_together_they_suffice() {
         let alone = worker(&url, partitions);
         settles(&server, 1);
         let seen = settled_report(&url, options);
-        has_problems(&seen, &[]);
+        assert_problems(&seen, &[]);
         let notes = seen["unchecked"].as_array().unwrap();
         // Without HGETALL it is not seen which workers of other kinds are refused.
         let expected = if partitions.is_some() { 3 } else { 2 };
@@ -41,7 +41,7 @@ fn each_listed_permission_is_required_and_together_they_suffice() {
 
         for lacking in allowed.split(' ').map(|command| command.trim_start_matches('+')) {
             let seen = report(&user(&server, allowed, lacking), options);
-            has_problems(&seen, &["Redis refuses what workers need: "]);
+            assert_problems(&seen, &["Redis refuses what workers need: "]);
             let finding = &seen["findings"][0];
             let (problem, remedy) = (finding["problem"].to_string(), finding["remedy"].to_string());
             // Redis does not name the command if the script catches the error.
@@ -64,19 +64,22 @@ fn each_listed_permission_is_required_and_together_they_suffice() {
 fn without_a_group_permissions_are_checked_for_both_pairs_and_partitions() {
     let server = RedisServer::start();
     let pairs = report(&user(&server, ALLOWED[0], ""), &[]);
-    has_problems(&pairs, &[]);
+    assert_problems(&pairs, &[]);
     let note = "partitions: workers that share by them would be refused ";
     assert!(pairs["unchecked"][0].as_str().unwrap().starts_with(note), "{pairs}");
     let partitions = report(&user(&server, ALLOWED[1], ""), &[]);
-    has_problems(&partitions, &["HGETALL: "]);
+    assert_problems(&partitions, &["HGETALL: "]);
     assert!(partitions.to_string().contains("or share by partitions, which works here"));
 }
 
 #[test]
 fn a_disabled_redis_command_is_a_finding() {
     let server = RedisServer::start_with(&["--rename-command", "INCR", "\"\""]);
-    has_problems(&report(&server.url(), &[]), &["Redis refuses what workers need: INCR: Unknown"]);
-    has_problems(&report(&server.url(), &["--partitions", "12"]), &[]);
+    assert_problems(
+        &report(&server.url(), &[]),
+        &["Redis refuses what workers need: INCR: Unknown"],
+    );
+    assert_problems(&report(&server.url(), &["--partitions", "12"]), &[]);
 }
 
 #[test]
@@ -85,7 +88,7 @@ fn a_service_that_refuses_info_in_scripts_is_a_finding() {
     // No script may run AUTH, and the error is the same.
     let service = Service::start(server.port(), b"('INFO'", b"('AUTH'");
     let seen = report(&service.url(), &[]);
-    has_problems(&seen, &["command is not allowed from script"]);
+    assert_problems(&seen, &["command is not allowed from script"]);
     assert!(seen["findings"][0]["remedy"].as_str().unwrap().contains("INFO"), "{seen}");
     assert!(seen["state"] == "absent" && seen["server"]["role"] == "primary", "{seen}");
     assert!(seen["findings"][0]["remedy"].as_str().unwrap().contains("share by partitions"));
@@ -95,8 +98,8 @@ fn a_service_that_refuses_info_in_scripts_is_a_finding() {
 /// Checks that the note on data loss appears both before and after the group exists.
 fn works_with_partitions(service: &Service, server: &RedisServer) {
     let options = ["--partitions", "12"];
-    let has_only_the_note = |seen: &Value| {
-        has_problems(seen, &[]);
+    let assert_only_the_note = |seen: &Value| {
+        assert_problems(seen, &[]);
         let [note] = &seen["notes"].as_array().unwrap()[..] else { panic!("{seen}") };
         assert!(
             note.as_str().unwrap().contains("does not tell scripts when it has lost"),
@@ -105,14 +108,14 @@ fn works_with_partitions(service: &Service, server: &RedisServer) {
     };
     let before = report(&service.url(), &options);
     assert_eq!(before["state"], "absent");
-    has_only_the_note(&before);
+    assert_only_the_note(&before);
     nothing_stays(server);
     let _worker = worker(&service.url(), Some(12));
     let after = eventually("it owns all partitions", || {
         let seen = settled_report(&service.url(), &options);
         (seen["workers"][0]["partitions"].as_array()?.len() == 12).then_some(seen)
     });
-    has_only_the_note(&after);
+    assert_only_the_note(&after);
 }
 
 #[test]
@@ -145,7 +148,7 @@ fn a_service_that_hides_its_replication_id_is_a_finding() {
     let server = RedisServer::start();
     let service = Service::start(server.port(), b"'master_replid:", b"'master_absent:");
     let seen = report(&service.url(), &[]);
-    has_problems(&seen, &["does not tell scripts whether it has lost writes"]);
+    assert_problems(&seen, &["does not tell scripts whether it has lost writes"]);
     assert!(seen["findings"][0]["remedy"].as_str().unwrap().contains("INFO"), "{seen}");
     works_with_partitions(&service, &server);
 }

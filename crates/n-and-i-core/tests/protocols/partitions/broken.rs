@@ -51,7 +51,7 @@ fn omitting_any_safety_rule_causes_a_violation() {
         Broken::LatestRequest,
         Broken::Finished,
         Broken::Hold,
-        Broken::Over,
+        Broken::ExpiryWatermark,
         Broken::Unclaimed,
         Broken::Failover,
     ];
@@ -76,7 +76,7 @@ fn moved(broken: Broken, happens: impl Fn(&mut World)) -> [u32; 2] {
         world.broken = broken;
         happens(&mut world);
         world.run(INTERVAL * 16);
-        world.is_settled();
+        world.assert_settled();
         world.moved
     })
 }
@@ -88,8 +88,8 @@ fn no_worker_is_evicted_because_of_a_registry_outage() {
 }
 
 #[test]
-fn a_worker_regains_its_previous_partitions_after_data_loss() {
-    let moved = moved(Broken::Had, |world| {
+fn less_than_a_tenth_of_the_partitions_move_after_data_loss() {
+    let moved = moved(Broken::PreviousAssignment, |world| {
         world.lose_data();
         world.go_away(Duration::from_secs(12));
     });
@@ -99,7 +99,7 @@ fn a_worker_regains_its_previous_partitions_after_data_loss() {
 
 #[test]
 fn a_join_moves_only_the_newcomers_share() {
-    let moved = moved(Broken::Need, World::start);
+    let moved = moved(Broken::MinimalRelease, World::start);
     assert!(moved[0] == 256 / 11 && moved[1] > moved[0], "{moved:?}");
 }
 

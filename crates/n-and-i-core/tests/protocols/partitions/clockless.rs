@@ -82,6 +82,6 @@ fn no_partition_has_two_owners() {
         world.run(INTERVAL * 400);
         world.recover();
         world.run(INTERVAL * 14);
-        world.is_settled();
+        world.assert_settled();
     }
 }

@@ -13,7 +13,7 @@ fn group(seed: u64, detects_data_loss: bool) -> World {
     world.drains_at_once = true;
     (0..3).for_each(|_| world.start());
     world.run(INTERVAL * 10);
-    world.is_settled();
+    world.assert_settled();
     world
 }
 
@@ -128,7 +128,7 @@ fn a_group_whose_answers_are_all_slow_and_sometimes_late_keeps_working() {
 }
 
 #[test]
-fn an_occasional_fast_answer_does_not_return_partitions_to_a_worker_on_a_slow_link() {
+fn one_slow_link_with_occasional_fast_answers_costs_the_group_little_work() {
     for (percent, jitter) in [(0, 150), (0, 400), (20, 100)] {
         let mut world = group(1, true);
         world.set_link(1, Link { jitter: INTERVAL * jitter / 100, ..answers_take(percent) });

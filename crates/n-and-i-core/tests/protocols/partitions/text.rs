@@ -72,7 +72,7 @@ fn a_table_stored_as_text_behaves_like_a_table_in_memory() {
         world.run(INTERVAL * 200);
         world.recover();
         world.run(INTERVAL * 14);
-        world.is_settled();
+        world.assert_settled();
     }
 }
 

@@ -135,7 +135,7 @@ impl Both {
         let expected = self.store.count(at, self.server, group.terms(), registration);
         let found = result.map(|registered| registered.reply).map_err(refusal);
         assert_eq!(found, expected, "{worker} at {at}, {before:#?}");
-        self.has_fields();
+        self.assert_field_count();
         found.ok()
     }
 
@@ -175,7 +175,7 @@ impl Both {
 
     /// Asserts that the Redis hash has one field for each worker and each place of the model, plus
     /// one for the group, unless the key has expired.
-    fn has_fields(&mut self) {
+    fn assert_field_count(&mut self) {
         if let Counted::Places(places) = &self.store.counted {
             let (workers, places) = places.size();
             let fields = self.fields();
