@@ -1,8 +1,8 @@
 //! Installs the schema and upgrades it in place.
 //!
-//! To ship a change, raise both [`REVISION`] and `schema_revision` in `lease_1`. The SQL must stay
-//! idempotent, keep serving older workers, and never wait long for a table lock, because renewals
-//! queue behind it.
+//! To ship a change, raise both [`REVISION`] and `schema_revision` in `lease_1`, which is in
+//! `schema/functions/main.sql`. That revision covers all files. The SQL must stay idempotent, keep
+//! serving older workers, and never wait long for a table lock, because renewals queue behind it.
 
 use sqlx::{AssertSqlSafe, PgConnection, Row};
 
@@ -12,7 +12,15 @@ use crate::transaction::{LOCAL_COMMIT, READ_COMMITTED};
 macro_rules! routines {
     () => {
         concat!(
-            include_str!("schema/functions.sql"),
+            include_str!("schema/functions/prelude.sql"),
+            include_str!("schema/functions/sets.sql"),
+            include_str!("schema/functions/storage.sql"),
+            include_str!("schema/functions/era.sql"),
+            include_str!("schema/functions/assignment.sql"),
+            include_str!("schema/functions/membership.sql"),
+            include_str!("schema/functions/expiry.sql"),
+            include_str!("schema/functions/main.sql"),
+            include_str!("schema/functions/renewal.sql"),
             include_str!("schema/notes.sql"),
             include_str!("schema/advice.sql"),
             include_str!("schema/install.sql")

@@ -1,4 +1,4 @@
--- The lease tables of n-and-i: which worker owns which partition of which group. functions.sql has the logic. Every name
+-- The lease tables of n-and-i: which worker owns which partition of which group. functions/ has the logic. Every name
 -- ends in its format version. Times are in microseconds. notes.sql adds further columns.
 DO $$
 BEGIN
