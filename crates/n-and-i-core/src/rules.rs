@@ -14,6 +14,7 @@ macro_rules! link {
 #[doc = link!("guard", "blob", "docs/internals/layouts.md#the-guard")]
 #[doc = link!("intervals", "raw", "docs/images/intervals.svg")]
 #[doc = link!("lease", "raw", "docs/images/lease.svg")]
+#[doc = link!("lua", "blob", "crates/n-and-i/src/scripts/pairs.rs")]
 #[doc = link!("verification", "blob", "tests/README.md")]
 /// [partitions]: mod@partitions
 ///

@@ -1,0 +1,20 @@
+-- Conversions that no fast path needs.
+
+-- Lua's own conversion rounds long numbers, and differs between its versions.
+local function text(number)
+  return format('%.0f', number)
+end
+
+local function as_millis(duration)
+  return format('%.0f', duration / 1000)
+end
+
+local function interval_length_of(their_terms)
+  return sub(their_terms, 1, LENGTH_DIGITS) * 1000
+end
+
+-- Whether a `try` has failed.
+local function is_error(result)
+  return type(result) == 'table' and result.err ~= nil
+end
+
