@@ -28,7 +28,7 @@ use std::{env, error::Error, io, time::Duration};
 use n_and_i::partitions::{Request, ViewReply, ViewRequest, Worker};
 use n_and_i::scripts::{self, Call, ViewExchange};
 use n_and_i::{Config, Group, Instant, RegistrationError, boot_time, random_worker_id};
-use redis::{Client, ErrorKind, RedisError};
+use redis::{Client, ErrorKind, RedisError, RedisResult};
 
 use logic::{Action, INTERVAL, Jobs, PAUSE, Process, STEP};
 
@@ -145,9 +145,15 @@ fn eval(client: &Client, call: &Call) -> Result<String, RegistrationError> {
     let unsent = |error: RedisError| RegistrationError::NotExecuted(error.into());
     let mut connection = client.get_connection_with_timeout(TIMEOUT).map_err(unsent)?;
     connection.set_read_timeout(Some(TIMEOUT)).map_err(unsent)?;
-    let mut command = redis::cmd("EVAL");
-    command.arg(call.script.text).arg(1).arg(&call.key).arg(&call.arguments);
-    command.query(&mut connection).map_err(|error| match error.kind() {
+    let mut send = |command: &str, script: &str| -> RedisResult<String> {
+        redis::cmd(command).arg((script, 1, &call.key, &call.arguments)).query(&mut connection)
+    };
+    let reply = match send("EVALSHA", call.script.sha1) {
+        // The server has not cached the script yet, and has run nothing.
+        Err(error) if error.code() == Some("NOSCRIPT") => send("EVAL", call.script.text),
+        reply => reply,
+    };
+    reply.map_err(|error| match error.kind() {
         // Reassemble the server's error line, which the client has split.
         ErrorKind::Server(_) | ErrorKind::Extension => {
             let words = [error.code(), error.detail()];

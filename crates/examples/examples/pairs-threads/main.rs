@@ -139,9 +139,15 @@ impl Redis<'_> {
         let connection = self.connection.take().map_or_else(|| self.connect(), Ok);
         let mut connection =
             connection.map_err(|error| RegistrationError::NotExecuted(error.into()))?;
-        let mut eval = redis::cmd("EVAL");
-        eval.arg((call.script.text, 1, &call.key, &call.arguments));
-        let text = eval.query(&mut connection).map_err(|error| match error.code() {
+        let mut send = |command: &str, script: &str| -> RedisResult<String> {
+            redis::cmd(command).arg((script, 1, &call.key, &call.arguments)).query(&mut connection)
+        };
+        let reply = match send("EVALSHA", call.script.sha1) {
+            // The server has not cached the script yet, and has run nothing.
+            Err(error) if error.code() == Some("NOSCRIPT") => send("EVAL", call.script.text),
+            reply => reply,
+        };
+        let text = reply.map_err(|error| match error.code() {
             // Only an error reply has a code. The client has split it from the rest of the line.
             Some(code) => scripts::server_error(format!("{code} {}", error.detail().unwrap_or(""))),
             None => RegistrationError::Unknown(error.into()),
