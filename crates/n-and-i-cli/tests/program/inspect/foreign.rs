@@ -30,7 +30,7 @@ fn count(server: &RedisServer, interval_seconds: u64, age: u64) {
     server.command::<u64>(&["INCR", &key]);
 }
 
-fn assert_problems(url: &str, expected: &[&str]) {
+fn assert_problems_at(url: &str, expected: &[&str]) {
     assert_problems(&report(url, &["--prefix", PREFIX]), expected);
 }
 
@@ -38,10 +38,10 @@ fn assert_problems(url: &str, expected: &[&str]) {
 fn another_implementations_counter_for_the_group_is_a_finding_at_any_interval() {
     for interval_seconds in [HOUR, 60] {
         beside_a_group(|server| {
-            assert_problems(&server.url(), &[]);
+            assert_problems_at(&server.url(), &[]);
             let intervals_ago = 0;
             count(server, interval_seconds, intervals_ago);
-            assert_problems(&server.url(), &["both own every task"]);
+            assert_problems_at(&server.url(), &["both own every task"]);
         });
     }
 }
@@ -52,7 +52,7 @@ fn another_implementations_counter_with_the_groups_interval_is_found_without_a_s
         server.command::<()>(&["ACL", "SETUSER", "default", "-scan"]);
         let intervals_ago = 0;
         count(server, HOUR, intervals_ago);
-        assert_problems(&server.url(), &["both own every task"]);
+        assert_problems_at(&server.url(), &["both own every task"]);
     });
 }
 
@@ -62,7 +62,7 @@ fn the_counters_of_a_former_group_are_not_a_finding() {
         beside_a_group(|server| {
             let intervals_ago = 2;
             count(server, interval_seconds, intervals_ago);
-            assert_problems(&server.url(), &[]);
+            assert_problems_at(&server.url(), &[]);
         });
     }
 }
