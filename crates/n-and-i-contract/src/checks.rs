@@ -29,60 +29,107 @@ pub(crate) async fn stages<'a, R: Registry, T: Runtime>(
     subject: &'a Subject<R, T>,
     skipped: &mut Vec<Skipped>,
 ) -> [Vec<Running<'a>>; 3] {
-    let mut skip = |protocol, reason| skipped.push(Skipped { protocol, reason });
-    let mut clock = Vec::new();
-    let mut single = Vec::new();
-    let mut workers = Vec::new();
-    for partitions in [None, Some(PARTITIONS)] {
-        macro_rules! add {
-            ($stage:ident: $($check:ident, $focus:ident, $run:path;)+) => {
-                $($stage.push(
-                    Box::pin(attempts(subject, Check::$check, partitions, Focus::$focus, $run)) as Running<'_>
-                );)+
-            };
+    let mut stages =
+        Stages { subject, skipped, clock: Vec::new(), single: Vec::new(), workers: Vec::new() };
+    stages.add_pairs();
+    if subject.handle(0).keeps_leases() {
+        stages.add_lease_table(view::is_offered(subject).await);
+    } else {
+        stages.add_legacy();
+    }
+    [stages.clock, stages.single, stages.workers]
+}
+
+/// The checks that have been selected so far.
+struct Stages<'a, 's, R, T> {
+    subject: &'a Subject<R, T>,
+    skipped: &'s mut Vec<Skipped>,
+    /// The first stage checks the registry's clock.
+    clock: Vec<Running<'a>>,
+    /// The second stage checks single rules.
+    single: Vec<Running<'a>>,
+    /// The third stage runs workers.
+    workers: Vec<Running<'a>>,
+}
+
+/// Adds checks to one stage, for groups with the given partition count. Each row has a [`Check`],
+/// its [`Focus`] and the function that runs it.
+macro_rules! add {
+    ($stages:ident.$stage:ident, $partitions:ident: $($check:ident, $focus:ident, $run:path;)+) => {
+        $($stages.$stage.push(
+            Box::pin(attempts($stages.subject, Check::$check, $partitions, Focus::$focus, $run))
+        );)+
+    };
+}
+
+impl<R: Registry, T: Runtime> Stages<'_, '_, R, T> {
+    fn add_pairs(&mut self) {
+        let registry = self.subject.handle(0);
+        if !registry.serves_pairs() {
+            self.skip("pairs", "`Registry::serves_pairs` returns false");
+            return;
         }
-        if partitions.is_some() && subject.handle(0).keeps_leases() {
-            add!(clock: Clock, Index, leases::clock;);
-            add!(single:
-                Owners, Index, leases::owners;
-                Returned, Index, leases::returned;
-                Over, Index, leases::over;
-                OldRequests, Index, leases::old_requests;
-                Tokens, Index, leases::tokens;
-                Eras, Index, eras::eras;
-                Claims, Index, eras::claims;
-                Concurrent, Index, leases::concurrent;
-                OtherTerms, Index, eras::other_terms;
-                Groups, Index, leases::groups;
-                Dropped, Index, leases::dropped;
-                HandOff, Index, leases::hand_off;
+        let partitions = None;
+        self.add_counters(partitions);
+        if registry.recognizes_repeats() {
+            add!(self.single, partitions: AskedAgain, Everything, repeats::repeats;);
+        } else {
+            self.skip(
+                "repeated registrations with pairs",
+                "`Registry::recognizes_repeats` returns false",
             );
-            if view::is_offered(subject).await {
-                add!(single:
-                    View, Index, view::view;
-                    Listing, Index, view::listing;
-                );
-            } else {
-                skip("owner lookups and load balancing", "`Registry::view` returns `NoView`");
-            }
-            add!(workers: Workers, Everything, workers::workers;);
-            continue;
         }
-        let registry = subject.handle(0);
-        let is_served =
-            if partitions.is_some() { registry.keeps_places() } else { registry.serves_pairs() };
-        if partitions.is_some() {
-            // A registry that keeps places serves partitions through the legacy protocol.
-            let protocol = if is_served { "partitions with a lease table" } else { "partitions" };
-            skip(protocol, "`Registry::keeps_leases` returns false");
-        } else if !is_served {
-            skip("pairs", "`Registry::serves_pairs` returns false");
+    }
+
+    fn add_lease_table(&mut self, offers_view: bool) {
+        let partitions = Some(PARTITIONS);
+        add!(self.clock, partitions: Clock, Index, leases::clock;);
+        add!(self.single, partitions:
+            Owners, Index, leases::owners;
+            Returned, Index, leases::returned;
+            Over, Index, leases::over;
+            OldRequests, Index, leases::old_requests;
+            Tokens, Index, leases::tokens;
+            Eras, Index, eras::eras;
+            Claims, Index, eras::claims;
+            Concurrent, Index, leases::concurrent;
+            OtherTerms, Index, eras::other_terms;
+            Groups, Index, leases::groups;
+            Dropped, Index, leases::dropped;
+            HandOff, Index, leases::hand_off;
+        );
+        if offers_view {
+            add!(self.single, partitions:
+                View, Index, view::view;
+                Listing, Index, view::listing;
+            );
+        } else {
+            self.skip("owner lookups and load balancing", "`Registry::view` returns `NoView`");
         }
-        if !is_served {
-            continue; // A worker refuses to use it.
+        add!(self.workers, partitions: Workers, Everything, workers::workers;);
+    }
+
+    /// Adds the checks of partitions for a registry without a lease table. If the registry keeps
+    /// places, it serves partitions through the legacy protocol.
+    fn add_legacy(&mut self) {
+        let reason = "`Registry::keeps_leases` returns false";
+        if !self.subject.handle(0).keeps_places() {
+            self.skip("partitions", reason);
+            return;
         }
-        add!(clock: Clock, Index, counting::clock;);
-        add!(single:
+        self.skip("partitions with a lease table", reason);
+        let partitions = Some(PARTITIONS);
+        self.add_counters(partitions);
+        add!(self.single, partitions:
+            AskedAgain, Places, places::asked_again;
+            Places, Index, places::places;
+        );
+    }
+
+    /// Adds the checks of the counters, which pairs and the legacy protocol share.
+    fn add_counters(&mut self, partitions: Option<i32>) {
+        add!(self.clock, partitions: Clock, Index, counting::clock;);
+        add!(self.single, partitions:
             Indices, Index, counting::indices;
             Concurrent, Index, counting::concurrent;
             Replicas, Replicas, counting::history;
@@ -93,23 +140,13 @@ pub(crate) async fn stages<'a, R: Registry, T: Runtime>(
             Groups, Index, counting::groups;
             Dropped, Index, refusals::dropped;
         );
-        if partitions.is_some() {
-            add!(single:
-                AskedAgain, Places, places::asked_again;
-                Places, Index, places::places;
-            );
-        } else if registry.recognizes_repeats() {
-            add!(single: AskedAgain, Everything, repeats::repeats;);
-        } else {
-            skip(
-                "repeated registrations with pairs",
-                "`Registry::recognizes_repeats` returns false",
-            );
-        }
-        add!(workers:
+        add!(self.workers, partitions:
             HandOff, Index, hand_offs::hand_off;
             Workers, Everything, workers::workers;
         );
     }
-    [clock, single, workers]
+
+    fn skip(&mut self, protocol: &'static str, reason: &'static str) {
+        self.skipped.push(Skipped { protocol, reason });
+    }
 }

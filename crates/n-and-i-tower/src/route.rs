@@ -150,7 +150,16 @@ struct Refusals {
     retry_at: Instant,
 }
 
-impl Pending<'_> {
+/// An attempt that may be sent now.
+struct Admitted<'a> {
+    admission: Admission<'a>,
+    /// The owner's earlier refusals of this request.
+    refusals: Option<Refusals>,
+    /// When the attempt began, if it follows a refusal.
+    resent_at: Option<Instant>,
+}
+
+impl<'a> Pending<'a> {
     /// Makes one attempt, unless it is too early for that. Returns `None` if the request should be
     /// retried.
     async fn forward(
@@ -158,11 +167,31 @@ impl Pending<'_> {
         owner: &Peer,
         attempts: &mut Attempts,
     ) -> Result<Option<Response<Body>>, ForwardError> {
-        let settings = self.settings;
         let Some(address) = owner.address() else {
             attempts.miss(Miss::NoAddress);
             return Ok(None);
         };
+        let Some(attempt) = self.admit(owner, attempts)? else { return Ok(None) };
+        let request = self.request_to(owner, address)?;
+        let may_repeat = (self.settings.may_repeat)(&self.head);
+        self.place.release();
+        attempts.begin();
+        match self.send(request, owner, may_repeat).await {
+            Ok(response) => self.handle_response(owner, attempt, response, attempts),
+            Err(error) => {
+                self.handle_failure(owner, attempt, error, may_repeat, attempts)?;
+                Ok(None)
+            }
+        }
+    }
+
+    /// Admits an attempt to reach `owner`, or returns `None` if the request must wait.
+    fn admit(
+        &self,
+        owner: &Peer,
+        attempts: &mut Attempts,
+    ) -> Result<Option<Admitted<'a>>, ForwardError> {
+        let settings = self.settings;
         if let Some(error) = attempts.exhausted(owner.id()) {
             // If the owner is alive, the request itself breaks its attempts, as when its handler
             // panics. Otherwise the owner may have crashed behind a TCP proxy, so wait for a
@@ -177,54 +206,75 @@ impl Pending<'_> {
         if resent_at < refusals.map(|refusals| refusals.retry_at) {
             return Ok(None);
         }
-        let admission = match settings.outages.admit(owner.id()) {
-            Ok(admission) => admission,
+        match settings.outages.admit(owner.id()) {
+            Ok(admission) => Ok(Some(Admitted { admission, refusals, resent_at })),
             Err(miss) => {
                 attempts.miss(miss);
-                return Ok(None);
+                Ok(None)
             }
-        };
+        }
+    }
+
+    /// Builds the request for one attempt.
+    fn request_to(&self, owner: &Peer, address: &str) -> Result<Request<Body>, ForwardError> {
         // An address that the client cannot use fails the request at once. Record it, so that the
         // worker warns of it as of any other address that it cannot reach.
-        let uri = settings.client.uri_at(address, &self.head);
-        let uri = uri.inspect_err(|_| settings.source.handle().record_unreachable(owner))?;
+        let uri = self.settings.client.uri_at(address, &self.head);
+        let uri = uri.inspect_err(|_| self.settings.source.handle().record_unreachable(owner))?;
         let mut request = outgoing::request(uri, &self.head, self.rewind()?);
         marker::address_to(request.headers_mut(), owner.id());
         self.deadline.pass_on(request.headers_mut());
-        let may_repeat = (settings.may_repeat)(&self.head);
-        self.place.release();
-        attempts.begin();
-        let response = match self.send(request, owner, may_repeat).await {
-            Ok(response) => response,
-            Err(_) if self.body.has_failed() => return Err(ForwardError::RequestBody),
-            Err(error) if is_connect_error(&*error) => {
-                self.not_reached(owner, admission, Miss::Unreachable(error.into()), attempts);
-                return Ok(None);
-            }
-            Err(error) if is_unprocessed(&*error) => {
-                admission.reached();
-                attempts.miss(Miss::Unprocessed(error.into()));
-                self.refusals = Some(Refusals::next(owner.id(), refusals, resent_at));
-                return Ok(None);
-            }
-            Err(error) if may_repeat => {
-                let error = Arc::from(error);
-                // Count the broken connection as an outage of the owner. A TCP proxy accepts the
-                // connection even if the owner has crashed, so behind one, every attempt to reach
-                // that owner ends here.
-                admission.failed(Miss::Unreachable(Arc::clone(&error)));
-                attempts.doubt(owner.id(), ForwardError::Broken(error));
-                return Ok(None);
-            }
-            Err(error) => return Err(ForwardError::Broken(error.into())),
-        };
+        Ok(request)
+    }
+
+    /// Records an attempt that got no response. Returns an error unless the request can be retried.
+    fn handle_failure(
+        &mut self,
+        owner: &Peer,
+        attempt: Admitted<'_>,
+        error: BoxError,
+        may_repeat: bool,
+        attempts: &mut Attempts,
+    ) -> Result<(), ForwardError> {
+        if self.body.has_failed() {
+            return Err(ForwardError::RequestBody);
+        }
+        let Admitted { admission, refusals, resent_at } = attempt;
+        if is_connect_error(&*error) {
+            self.not_reached(owner, admission, Miss::Unreachable(error.into()), attempts);
+        } else if is_unprocessed(&*error) {
+            admission.reached();
+            attempts.miss(Miss::Unprocessed(error.into()));
+            self.refusals = Some(Refusals::next(owner.id(), refusals, resent_at));
+        } else if may_repeat {
+            let error = Arc::from(error);
+            // Count the broken connection as an outage of the owner. A TCP proxy accepts the
+            // connection even if the owner has crashed, so behind one, every attempt to reach that
+            // owner ends here.
+            admission.failed(Miss::Unreachable(Arc::clone(&error)));
+            attempts.doubt(owner.id(), ForwardError::Broken(error));
+        } else {
+            return Err(ForwardError::Broken(error.into()));
+        }
+        Ok(())
+    }
+
+    /// Records an attempt that got a response. Returns `None` if the response is a refusal.
+    fn handle_response(
+        &mut self,
+        owner: &Peer,
+        attempt: Admitted<'_>,
+        response: Response<Body>,
+        attempts: &mut Attempts,
+    ) -> Result<Option<Response<Body>>, ForwardError> {
+        let Admitted { admission, refusals, resent_at } = attempt;
         let refusal = Refusal::of(&response);
         if refusal == Some(Refusal::OtherWorker) {
             self.not_reached(owner, admission, Miss::OtherWorker, attempts);
             return Ok(None);
         }
         admission.reached();
-        settings.source.handle().record_reachable(owner);
+        self.settings.source.handle().record_reachable(owner);
         if refusal.is_some() {
             let is_unserved = refusal == Some(Refusal::NotServed);
             attempts.miss(if is_unserved { Miss::NotServed } else { Miss::Misdirected });
@@ -232,7 +282,7 @@ impl Pending<'_> {
             return Ok(None);
         }
         if self.deadline.is_grpc() && grpc::is_plain_timeout(&response) {
-            return Err(ForwardError::TimedOut { timeout: settings.timeout });
+            return Err(ForwardError::TimedOut { timeout: self.settings.timeout });
         }
         Ok(Some(response))
     }

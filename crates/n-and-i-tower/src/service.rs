@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use http::request::Parts;
 use http::{Request, Response, Version};
 use http_body::Body as _;
 use tokio::time::Instant;
@@ -14,6 +15,7 @@ use tower::{BoxError, Service, ServiceExt};
 use crate::attempts::Attempts;
 use crate::body::Body;
 use crate::deadline::Deadline;
+use crate::error::ForwardError;
 use crate::marker::{self, Refusal, Sender};
 use crate::prefetch::Prefetch;
 use crate::route::{self, Routed};
@@ -54,6 +56,7 @@ where
     }
 }
 
+/// Answers a request from `inner` or from its key's owner, within the request's deadline.
 async fn respond<S>(
     settings: Arc<Settings>,
     inner: S,
@@ -67,23 +70,10 @@ where
     let sender = marker::read(&mut head, settings.source.handle());
     // The other replica must get the response even if the upload stays unread.
     let body = if sender == Sender::Client { body } else { body.drained_on_drop(head.version) };
-    // Check who the request is for before looking at its key. After an address has been reused, a
-    // forwarded request can reach the wrong process. A process of another group may own the same
-    // key in its group, and another program may find no key in the request. Either would serve it.
-    match sender {
-        Sender::Client | Sender::Replica => marker::unmark(&mut head.headers),
-        // A ping only asks whether this process answers. Refuse it with `NotOwner`, because
-        // `OtherWorker` would make the sender retire a healthy connection with each ping.
-        Sender::Ping => return Ok(Refusal::NotOwner.answer(head.version)),
-        Sender::ReplicaForOtherWorker(Some(worker))
-            if stacking::has_layer(worker) && (settings.key_of)(&head).is_none() =>
-        {
-            // The request is for the worker of another layer in this process. Pass it on unchanged:
-            // that layer needs the forwarding headers, and if it refuses, the sender needs the
-            // headers of the refusal.
-            return inner.oneshot(Request::from_parts(head, body)).await;
-        }
-        Sender::ReplicaForOtherWorker(_) => return Ok(Refusal::OtherWorker.answer(head.version)),
+    match recipient(&settings, sender, &head) {
+        Recipient::ThisLayer => marker::unmark(&mut head.headers),
+        Recipient::OtherLayer => return inner.oneshot(Request::from_parts(head, body)).await,
+        Recipient::Nobody(refusal) => return Ok(refusal.answer(head.version)),
     }
     let inner = inner.map_response(|mut response: Response<Body>| {
         marker::clear(response.headers_mut());
@@ -97,12 +87,7 @@ where
     let reads_ahead = read_ahead::applies(&head, &body);
     // Attach this before watching the upload. Otherwise prefetching a call's last message would
     // start its timeout, and the wait for an owner would use up the handler's time.
-    let (body, prefetch) = if reads_ahead || head.version != Version::HTTP_2 || body.is_end_stream()
-    {
-        (body, Prefetch::default())
-    } else {
-        Prefetch::attach(body, sender, &settings.read_ahead)
-    };
+    let (body, prefetch) = attach_prefetch(&settings, sender, head.version, body, reads_ahead);
     let (mut body, upload_end) = deadline.watch_upload(body);
     let mut attempts = Attempts::default();
     let outcome = {
@@ -136,10 +121,60 @@ where
         });
         deadline.limit(upload_end, work).await
     };
-    let error = match outcome {
-        Some(Ok(response)) => return response,
-        Some(Err(error)) => attempts.give_up(error),
-        None => attempts.time_out(deadline.timeout()),
-    };
-    Ok(if deadline.is_grpc() { grpc::error_response(error) } else { error.into_response() })
+    match outcome {
+        Some(Ok(response)) => response,
+        Some(Err(error)) => Ok(error_response(attempts.give_up(error), deadline)),
+        None => Ok(error_response(attempts.time_out(deadline.timeout()), deadline)),
+    }
+}
+
+/// Who in this process a request is for.
+enum Recipient {
+    ThisLayer,
+    /// The worker of another layer. The request is passed on unchanged: that layer needs the
+    /// forwarding headers, and if it refuses, the sender needs the headers of the refusal.
+    OtherLayer,
+    Nobody(Refusal),
+}
+
+/// Returns who a request is for, which must be checked before it is routed by its key.
+///
+/// After an address has been reused, a forwarded request can reach the wrong process. A process of
+/// another group may own the same key in its group, and another program may find no key in the
+/// request. Either would serve it.
+#[inline]
+fn recipient(settings: &Settings, sender: Sender, head: &Parts) -> Recipient {
+    match sender {
+        Sender::Client | Sender::Replica => Recipient::ThisLayer,
+        // A ping only asks whether this process answers. Refuse it with `NotOwner`, because
+        // `OtherWorker` would make the sender retire a healthy connection with each ping.
+        Sender::Ping => Recipient::Nobody(Refusal::NotOwner),
+        Sender::ReplicaForOtherWorker(Some(worker))
+            if stacking::has_layer(worker) && (settings.key_of)(head).is_none() =>
+        {
+            Recipient::OtherLayer
+        }
+        Sender::ReplicaForOtherWorker(_) => Recipient::Nobody(Refusal::OtherWorker),
+    }
+}
+
+/// Attaches a [`Prefetch`] to an HTTP/2 upload that would stay unread while its request waits.
+#[inline]
+fn attach_prefetch(
+    settings: &Settings,
+    sender: Sender,
+    version: Version,
+    body: Body,
+    reads_ahead: bool,
+) -> (Body, Prefetch) {
+    if reads_ahead || version != Version::HTTP_2 || body.is_end_stream() {
+        (body, Prefetch::default())
+    } else {
+        Prefetch::attach(body, sender, &settings.read_ahead)
+    }
+}
+
+/// Returns the response that reports `error` in the caller's protocol, gRPC or plain HTTP.
+fn error_response(error: ForwardError, deadline: Deadline) -> Response<Body> {
+    if deadline.is_grpc() { grpc::error_response(error) } else { error.into_response() }
 }

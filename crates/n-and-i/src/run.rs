@@ -20,6 +20,7 @@ pub(crate) mod backoff;
 pub(crate) mod budget;
 mod early_returns;
 pub(crate) mod outcome;
+mod restarts;
 mod run_each;
 mod run_lease;
 mod run_singleton;
