@@ -12,6 +12,7 @@ mod key;
 mod migration;
 mod sharing;
 mod terms;
+mod worker_settings;
 
 use std::fmt;
 use std::marker::PhantomData;
