@@ -48,6 +48,7 @@ mod plan;
 #[cfg_attr(any(docsrs, not(doc)), doc(hidden))]
 pub mod planner;
 mod report;
+mod size_limits;
 mod streak;
 mod summary;
 
@@ -61,7 +62,8 @@ pub use load::Load;
 pub use note::Note;
 pub use part::Part;
 pub use placer::{Placer, Planned, Planning};
-pub use plan::{MAX_PARTITIONS, MAX_WORKERS, Move};
+pub use plan::Move;
 pub use report::{Failing, Unit};
+pub use size_limits::{MAX_PARTITIONS, MAX_WORKERS};
 pub use streak::Streak;
 pub use summary::{PartitionLoad, Summary, WorkerLoad};

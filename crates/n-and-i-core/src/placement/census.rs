@@ -12,9 +12,10 @@ use alloc::vec::Vec;
 use super::header::{Header, Mode};
 use super::load::Load;
 use super::part::Part;
-use super::plan::{Plan, is_too_large};
+use super::plan::Plan;
 use super::planner::Partition;
 use super::report::{Failing, Report, Unit};
+use super::size_limits::is_too_large;
 use crate::partitions::{Phase, View, WorkerView};
 
 /// The decoded state of a group at one moment.

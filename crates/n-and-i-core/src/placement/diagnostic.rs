@@ -2,6 +2,7 @@
 
 use core::fmt;
 
+use super::size_limits::{MAX_PARTITIONS, MAX_WORKERS};
 use crate::partitions::PartitionSet;
 
 /// An event for logs and metrics. The caller need not react to it.
@@ -85,8 +86,7 @@ impl fmt::Display for Cause {
 pub enum ByCount {
     /// A member does not have load balancing turned on. A plan works only if all members follow it.
     MixedGroup,
-    /// The group exceeds [`MAX_WORKERS`](super::MAX_WORKERS) or
-    /// [`MAX_PARTITIONS`](super::MAX_PARTITIONS).
+    /// The group exceeds [`MAX_WORKERS`] or [`MAX_PARTITIONS`].
     TooLarge,
     /// The registry offers no view, or snapshot of the group, and so stores no plans.
     NoView,
@@ -108,11 +108,14 @@ impl ByCount {
 
 impl fmt::Display for ByCount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::MixedGroup => "a member does not have load balancing turned on",
-            Self::TooLarge => "the group has more than 1000 workers or 8192 partitions",
-            Self::NoView => "the registry does not store plans",
-            Self::NoPlan => "no current plan has reached every member",
-        })
+        match self {
+            Self::MixedGroup => f.write_str("a member does not have load balancing turned on"),
+            Self::TooLarge => write!(
+                f,
+                "the group has more than {MAX_WORKERS} workers or {MAX_PARTITIONS} partitions"
+            ),
+            Self::NoView => f.write_str("the registry does not store plans"),
+            Self::NoPlan => f.write_str("no current plan has reached every member"),
+        }
     }
 }

@@ -19,19 +19,6 @@ use crate::partitions::{PartitionSet, ViewVersion};
 use crate::time::ServerTime;
 use crate::worker_id::WorkerId;
 
-/// The most members for which plans are made, because the time to compute a plan and its size grow
-/// with the group. In a larger group, each member gets equally many partitions, whatever their
-/// load.
-pub const MAX_WORKERS: u32 = 1_000;
-/// The most partitions for which plans are made. Beyond it, as beyond [`MAX_WORKERS`], each member
-/// gets equally many partitions.
-pub const MAX_PARTITIONS: u32 = 8_192;
-
-/// Returns whether a group is too large for plans, and so shares by count.
-pub(super) const fn is_too_large(members: u32, partitions: u32) -> bool {
-    members > MAX_WORKERS || partitions > MAX_PARTITIONS
-}
-
 /// A change of a partition's planned owner.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]

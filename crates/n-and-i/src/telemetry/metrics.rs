@@ -103,28 +103,35 @@ const ROLES: &[HandOffRole] =
 /// `counted` if it succeeded, and `abandoned` if its worker stopped before the reply.
 const OUTCOMES: &[&str] = &[
     COUNTED,
-    "not-executed",
-    "unknown",
-    "configuration",
-    "mismatch",
-    "too-late",
-    "invalid-reply",
-    "given-up",
+    NOT_EXECUTED,
+    UNKNOWN,
+    CONFIGURATION,
+    MISMATCH,
+    TOO_LATE,
+    INVALID_REPLY,
+    GIVEN_UP,
     ABANDONED,
 ];
 const COUNTED: &str = "counted";
+const NOT_EXECUTED: &str = "not-executed";
+const UNKNOWN: &str = "unknown";
+const CONFIGURATION: &str = "configuration";
+const MISMATCH: &str = "mismatch";
+const TOO_LATE: &str = "too-late";
+const INVALID_REPLY: &str = "invalid-reply";
+const GIVEN_UP: &str = "given-up";
 const ABANDONED: &str = "abandoned";
 
-/// Returns the label `outcome` of a failed request.
+/// Returns the label `outcome` of a failed request. Only labels in [`OUTCOMES`] are counted.
 fn outcome(error: &RegistrationError) -> &'static str {
     match error {
-        RegistrationError::NotExecuted(_) => "not-executed",
-        RegistrationError::Unknown(_) => "unknown",
-        RegistrationError::NoAnswer => "given-up",
-        RegistrationError::Configuration(_) | RegistrationError::NoView { .. } => "configuration",
-        RegistrationError::Mismatch { .. } | RegistrationError::Older => "mismatch",
-        RegistrationError::TooLate { .. } => "too-late",
-        RegistrationError::InvalidReply(_) => "invalid-reply",
+        RegistrationError::NotExecuted(_) => NOT_EXECUTED,
+        RegistrationError::Unknown(_) => UNKNOWN,
+        RegistrationError::NoAnswer => GIVEN_UP,
+        RegistrationError::Configuration(_) | RegistrationError::NoView { .. } => CONFIGURATION,
+        RegistrationError::Mismatch { .. } | RegistrationError::Older => MISMATCH,
+        RegistrationError::TooLate { .. } => TOO_LATE,
+        RegistrationError::InvalidReply(_) => INVALID_REPLY,
     }
 }
 

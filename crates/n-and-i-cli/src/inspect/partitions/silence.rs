@@ -13,8 +13,9 @@ use n_and_i::partitions::Phase;
 
 use super::Leases;
 
-/// The most answers that a worker gets in one interval while no partition moves.
-const CALM_RATE: u64 = 5;
+/// The most answers that a worker gets in one interval while no partition moves. It must equal
+/// the library's private constant of the same name, which the test below checks.
+const STABLE_REQUEST_RATE: u64 = 5;
 
 /// The number of the latest answer to each worker.
 pub(in crate::inspect) type AnswerNumbers = BTreeMap<WorkerId, u64>;
@@ -77,15 +78,57 @@ impl Silence {
 /// Returns the highest answer number at which a worker is suspected of being silent.
 ///
 /// Redis numbers the answers to all workers in one sequence. If `k` workers were answered after
-/// some worker, they use up at most `CALM_RATE * k` numbers per interval while no partition moves.
-/// A worker that lags behind the newest number by more has probably sent nothing for an interval.
-/// Any worker with a lower number has been silent for even longer.
+/// some worker, they use up at most `STABLE_REQUEST_RATE * k` numbers per interval while no
+/// partition moves. A worker that lags behind the newest number by more has probably sent nothing
+/// for an interval. Any worker with a lower number has been silent for even longer.
 fn latest_suspect(numbers: &AnswerNumbers) -> Option<u64> {
     let mut numbers: Vec<_> = numbers.values().copied().collect();
     numbers.sort_unstable_by_key(|&number| Reverse(number));
     let newest = *numbers.first()?;
     let mut ranked = numbers.into_iter().zip(0..);
-    let suspect =
-        ranked.find(|&(number, later_workers)| newest - number > CALM_RATE * later_workers);
+    let suspect = ranked
+        .find(|&(number, later_workers)| newest - number > STABLE_REQUEST_RATE * later_workers);
     suspect.map(|(number, _)| number)
+}
+
+#[cfg(test)]
+mod tests {
+    use n_and_i::Config;
+    use n_and_i::partitions::{ViewReply, ViewRequest};
+    use n_and_i::scripts::{ViewExchange, answer_numbers};
+
+    use super::{STABLE_REQUEST_RATE, latest_suspect};
+
+    /// Returns the view script's reply for two members that each have their share of one partition.
+    /// The latest answer to one of them is `lag` answers old.
+    fn page_with_lag(lag: u64) -> String {
+        let now = 1_000_000;
+        let newest = 100;
+        let older = newest - lag;
+        format!(
+            "page a-1 0\n\
+             a-1/1/2 5000 2 {now} {now} {newest} 0 1  \t0\t\t\n\
+             a m {newest} {now} 1 1 0 healthy 0/0/0\t\t\n\
+             b m {older} {now} 2 1 1 lagging 0/0/0\t\t"
+        )
+    }
+
+    fn library_finds_silence(page: &str) -> bool {
+        let config = Config::partitioned("feeds", 2).unwrap();
+        let mut exchange = ViewExchange::new(config.group(), &ViewRequest::Read).unwrap();
+        let Some(ViewReply::View(view)) = exchange.handle_reply(page).unwrap() else {
+            panic!("the page must be a whole view");
+        };
+        view.workers.iter().any(|worker| worker.is_silent)
+    }
+
+    #[test]
+    fn inspect_and_the_library_assume_the_same_request_rate_in_a_stable_group() {
+        for (lag, is_silent) in [(STABLE_REQUEST_RATE, false), (STABLE_REQUEST_RATE + 1, true)] {
+            let page = page_with_lag(lag);
+            let suspect = latest_suspect(&answer_numbers(&page).collect());
+            assert_eq!(suspect.is_some(), is_silent, "inspect, at a lag of {lag}");
+            assert_eq!(library_finds_silence(&page), is_silent, "the library, at a lag of {lag}");
+        }
+    }
 }

@@ -18,7 +18,7 @@ use crate::placement::diagnostic::{ByCount, Cause, Diagnostic};
 use crate::placement::header::{Header, Mode};
 use crate::placement::part::Part;
 use crate::placement::periods::Periods;
-use crate::placement::plan::is_too_large;
+use crate::placement::size_limits::is_too_large;
 use crate::time::Instant;
 
 /// Up to this many members, a stale plan is replaced at once. Larger groups pause between plans.

@@ -18,7 +18,8 @@ use n_and_i_core::{ServerTime, WorkerId};
 use crate::registry::wire::{Receipt, next, parse_stamped, parse_worker};
 
 /// The assumed maximum of requests per interval from a member that has its share. It renews four
-/// times per interval, and the rest is a margin.
+/// times per interval, and the rest is a margin. The command `n-and-i inspect` has a copy in
+/// `silence.rs`, where a test checks that the two agree.
 const STABLE_REQUEST_RATE: u64 = 5;
 /// The assumed maximum of requests per interval from any other worker, such as one that waits for
 /// partitions. It usually polls 16 times per interval, and the rest is a margin.
