@@ -1,5 +1,13 @@
 //! Tests that a simulation's cost grows in proportion to its workers. They count the steps that
 //! could make it quadratic.
+//!
+//! These are the CPU times of `n-and-i simulate --intervals 52`, which has one storm with all
+//! faults. They come from a debug build, so only their ratios matter:
+//!
+//! | workers | 10 | 100 | 1,000 |
+//! |---|---|---|---|
+//! | pairs | 0.014 s | 0.08 s | 0.6 s |
+//! | `--partitions 251` | 0.05 s | 0.46 s | 4.2 s |
 
 use std::cell::Cell;
 use std::thread::LocalKey;

@@ -3,6 +3,8 @@
 //! `cargo bench -p n-and-i-performance --bench rebalance` takes some seconds. Time is virtual, so
 //! all that is measured is computation: both workers, their drivers and the memory registry, on one
 //! thread.
+//!
+//! With 65,536 partitions, each one costs 1.4 times as much as with about 4,100.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};

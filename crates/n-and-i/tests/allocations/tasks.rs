@@ -1,4 +1,12 @@
 //! How the allocations of `run_tasks` grow with its partitions, reloads and failures.
+//!
+//! `cargo test -p n-and-i --test allocations tasks:: -- --nocapture` prints these figures:
+//!
+//! | operation | small worker | large worker |
+//! |---|---|---|
+//! | each further concurrent `reload`, with 8 or 512 partitions | 245 bytes | 245 bytes |
+//! | `reload_key`, with 8 or 512 partitions | 1,836 bytes | 1,836 bytes |
+//! | a minute of the driver, with 400 or 4,000 failing tasks | 1,100 allocations | 1,300 |
 
 use std::convert::Infallible;
 use std::pin::Pin;

@@ -11,6 +11,19 @@
 //! Everything runs on one thread, with the memory registry and Tokio's test clock. The storage
 //! answers at once. The HTTP counts include a minimal caller. The counts for permits include the
 //! whole rebalance, which grows with the partitions.
+//!
+//! `docs/reference/performance.md` has the counts for `KeyedState` and HTTP. The other operations
+//! guard against costs that grow faster than the partitions. With Rust 1.95 on x86-64, they take:
+//!
+//! | operation | partitions | instructions |
+//! |---|---|---|
+//! | a request that waits while the partitions of `Shards` load | 25 | 11,800 |
+//! | the same | 251 | 12,200 |
+//! | a second worker joins, for each partition that moves | 16,384 | 35,000 |
+//! | a second worker joins, for each of 2,000 permits that wait in `expired()` | 25 | 10,100 |
+//! | the same | 251 | 23,000 |
+//! | leases and the saves of `Shards` fail for 20 s and recover, per partition | 100 | 243,000 |
+//! | the same | 1,000 | 234,000 |
 
 mod group;
 mod http;

@@ -1,4 +1,7 @@
 //! Compares the server time of a renewal with that of the script of release 601fc46.
+//!
+//! That script does not call `INFO replication` to notice a failover. A renewal costs 1.9 times as
+//! much as with that script, and the budget allows twice as much.
 
 use std::time::Duration;
 
