@@ -75,6 +75,8 @@ const ROW_LOCK_BACKOFF: Duration = Duration::from_millis(10);
 /// The first five affect no other key, except that each refused value or uncommitted insert costs
 /// extra statements. Dozens of them at once delay other saves, which can then time out.
 ///
+/// A statement has 4 s, whatever the [storage timeout](n_and_i::KeyedState::with_storage_timeout).
+///
 /// JSON has no NaN or infinity, so in an `Option` such a float is stored as `None`.
 ///
 /// A key that is too long, a NUL, and a violated constraint other than `NOT NULL`

@@ -3,6 +3,9 @@
 //! A worker asks its [`Handle`](crate::Handle::owner_of). A process outside the group asks a
 //! [`Gateway`]. For HTTP and gRPC, n-and-i-tower does the forwarding for you.
 //!
+//! The rules for forwarding by hand and for gateways are the same on every runtime. See
+//! [`n_and_i_tokio::routing`](https://docs.rs/n-and-i-tokio/latest/n_and_i_tokio/routing/).
+//!
 //! ```
 //! use n_and_i_smol::Handle;
 //! use n_and_i_smol::routing::{LookupError, Owner};

@@ -153,6 +153,9 @@ impl ForwardLayer {
 
     /// Sets how many bytes of a forwarded request's body are kept for a retry, 1 MiB by default. A
     /// larger body is streamed too, but is not retried once more than this has been sent.
+    ///
+    /// Such an upload can get 503 when its partition moves, as in a rollout. A limit above your
+    /// largest body avoids that, and costs memory for each upload.
     #[doc(alias = "buffer")]
     pub fn with_replay_limit(mut self, bytes: usize) -> Self {
         self.settings.replay_limit = bytes;

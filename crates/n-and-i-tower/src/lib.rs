@@ -73,6 +73,9 @@
 //! has closed an idle connection before the request was written. A request that crosses that close
 //! on the wire gets 502.
 //!
+//! If a replica stops and no worker is left to take its partitions, a request without an owner gets
+//! 503 after one read of the store, so that it does not keep the process alive.
+//!
 //! A response that has begun is aborted about two seconds after its partition has another owner, if
 //! the former owner neither sends data nor answers a ping. A healthy former owner may finish its
 //! streams.
@@ -198,6 +201,17 @@
 //!
 //! A connection on which another worker answers gets no further requests. With your own client and
 //! HTTP/2, that works only if the client is built on `hyper-util`'s.
+//!
+//! # Throughput and memory
+//!
+//! An HTTP/2 response can carry 512 to 768 KiB in each round trip between two replicas, which
+//! allows 100 MB/s at 5 ms. If its caller stops reading, up to 768 KiB wait in the forwarding
+//! replica, and other streams go on. Small frames take more memory than their length: a stalled
+//! stream of 32-byte events holds about 7 MB.
+//!
+//! If you forward much HTTP/1.1 traffic, set `codegen-units = 1` under `[profile.release]`. The
+//! layer accepts responses with up to 1,000 headers, and hyper reserves 64 KB for them in each
+//! response. With that setting, the compiler does not fill this memory, which saves instructions.
 //!
 //! # Limits on Windows
 //!

@@ -163,6 +163,9 @@ impl<S: Storage> KeyedState<S> {
     /// The limit can then be exceeded by a tenth, until the next [search for idle
     /// keys](Self::with_idle_timeout). Beyond that, one call finishes the search at once, and
     /// other calls wait for it. That takes time in proportion to the keys that were read.
+    ///
+    /// Among millions of keys, making room for a burst of very heavy values can block the runtime
+    /// for longer than the lease.
     #[must_use]
     pub fn with_capacity(self, capacity: usize) -> Self {
         self.table.settings(|settings| settings.capacity = capacity);
@@ -252,8 +255,16 @@ impl<S: Storage> KeyedState<S> {
     /// the keys are unloaded. Cancelling this future fails the calls that wait, but loses no
     /// acknowledged update.
     ///
+    /// All loads and saves run in the one task of `run_each`, so they use one core. They are about
+    /// two thirds of an update's work. To spread them over Tokio's threads, give each partition its
+    /// own task with `n_and_i_tokio::tasks::spawned`: `peers.run_each(spawned(async move
+    /// |partition| accounts.serve(&partition).await))`.
+    ///
     /// A request that the forwarding layer has admitted may make further calls on any key of its
     /// partition, in any `KeyedState` that the partition's task serves.
+    ///
+    /// A call that is not part of such a request, as from a task that outlives its response, can
+    /// get `StateError::NotOwner`.
     ///
     /// # Errors
     /// [`ShardError::NotServable`] if the partition is of another worker, or is being served

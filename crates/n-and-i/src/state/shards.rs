@@ -45,10 +45,15 @@ const MAX_LOAD_WAIT: Duration = Duration::from_secs(30);
 /// accepts is part of the final save.
 ///
 /// ```
+/// use std::time::Duration;
 /// use n_and_i::{BoxError, Partitions, Peers, ShardError, Shards};
 ///
 /// # async fn load(partition: i32, token: i64) -> Result<u64, BoxError> { Ok(0) }
 /// # async fn store(partition: i32, token: i64, count: u64) -> Result<(), BoxError> { Ok(()) }
+/// fn shards(peers: &Peers<Partitions>) -> Shards<u64> {
+///     Shards::new(peers.handle()).with_save_interval(Duration::from_secs(1))
+/// }
+///
 /// async fn host(peers: Peers<Partitions>, shards: Shards<u64>) -> Result<(), BoxError> {
 ///     peers
 ///         .run_each(async move |partition| {
@@ -66,6 +71,50 @@ const MAX_LOAD_WAIT: Duration = Duration::from_secs(30);
 ///     shards.local(key).await?.with(|count| *count += 1)
 /// }
 /// ```
+///
+/// With HTTP, the forwarding layer of n-and-i-tower hands the guard to your handler.
+///
+/// **Acknowledge a write only after [`Shard::with`] has returned `Ok`.** If you copy an `Arc` or a
+/// channel out of the state, the guard no longer protects what is behind it.
+///
+/// # More than one key
+///
+/// A guard covers one partition. If a handler uses any key other than the one that it got the guard
+/// for, check that key with `shard.owns(key)`.
+///
+/// - **Check the key in a request's body.** It may differ from the routing key. The handler would
+///   then write to another owner's key with this partition's fencing token, which can lock the true
+///   owner out for good.
+/// - **Do not hold a guard while you call your own service.** During a hand-off, a call to a key of
+///   the same partition waits for the next owner, who waits for your guard. Both stall until the
+///   guard expires, 10 seconds by default. Use the guard if it owns the key, and otherwise drop it
+///   first.
+///
+/// # What can still be lost
+///
+/// A partition loses the writes since its last successful save if
+///
+/// - its process crashes;
+/// - your storage stays away for the whole drain timeout when the partition moves. A rebalance
+///   usually waits instead, but a stop or a drain does not;
+/// - its lease expires, the final save does not succeed in the drain window, and the store cannot
+///   prove afterwards that the partition had no other owner. That is likely if one PostgreSQL holds
+///   both the leases and your data, and its restart takes longer than the outage that a lease
+///   survives.
+///
+/// `with_save_interval` bounds the loss. If the final save never succeeds, the worker logs `state
+/// not saved` and counts it in `n_and_i_state_not_saved_total`. During a shutdown, `run_each` also
+/// returns the error.
+///
+/// Two saves of a partition never run at once. But a save that was cancelled, or whose process was
+/// frozen, can reach your storage late. So:
+///
+/// - Store `token()` and `generation()` when you load, and refuse writes whose `(token,
+///   generation)` is lower. The token alone is not enough, because it stays the same if a task
+///   restarts under one lease.
+/// - Store a version with the data, and refuse older versions, because a retry has the same token
+///   and generation as the save that it replaces.
+/// - Mark data as saved only after your storage has confirmed it.
 ///
 /// # When the lease store is away
 ///

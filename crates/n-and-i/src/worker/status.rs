@@ -25,6 +25,9 @@ pub struct Status {
     /// standby, a new worker that waits to replace a leaving one. And it is true while the worker
     /// waits for the end of a group with another interval or partition count, or of the group in
     /// the [old registry](crate::Registry::moved_from) of a migration.
+    ///
+    /// A replica that is cut off from the store stays ready, and fails requests for its former
+    /// keys.
     #[doc(alias = "readiness")]
     pub is_ready: bool,
     /// The partitions of its live lease, in ascending order. Empty with pairs.

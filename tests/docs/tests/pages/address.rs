@@ -53,7 +53,7 @@ fn dependencies_name_the_repository() {
         ("docs/guides/getting-started.md", 2),
         ("docs/guides/getting-started-postgres.md", 2),
         ("docs/guides/pairs.md", 6),
-        ("docs/guides/state.md", 3),
+        ("docs/guides/forwarding.md", 3),
         ("docs/reference/command-line.md", 1),
     ] {
         let text = read_to_string(root.join(page)).unwrap();
