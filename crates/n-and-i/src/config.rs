@@ -251,7 +251,8 @@ impl<S> Config<S> {
     /// the deprecated protocol of a registry that [keeps no leases](crate::Registry::keeps_leases).
     ///
     /// The gap is timing slack as a fraction of the interval, `0 < gap < 0.5`, kept to the nearest
-    /// millionth. It is 0.15 unless set.
+    /// millionth. It is 0.15 unless set, which suits most groups. With a wider gap, leases survive
+    /// longer interruptions, but large groups settle less easily.
     ///
     /// A worker registers with the registry once per interval, and stays this far from the
     /// interval's boundaries. So the gap bounds the latency and clock drift that a group tolerates

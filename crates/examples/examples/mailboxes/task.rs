@@ -1,4 +1,5 @@
-//! The task of one mailbox, as `docs/guides/tasks.md` shows it.
+//! The task of one mailbox, which follows the rules for connections in `docs/guides/tasks.md`.
+//! It needs Tokio's features `io-util`, `macros`, `net` and `time`.
 
 use std::{io, time::Duration};
 

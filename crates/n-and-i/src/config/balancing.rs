@@ -69,6 +69,11 @@ impl Config<Partitions> {
     ///   arriving work in those cases.
     /// - A slowdown is reported only if the loads stay more than 30 % down for three minutes, while
     ///   most other workers carry a steady load.
+    /// - A worker that is ten times slower than the others keeps causing some moves.
+    /// - A backlog that is worked off oldest first can make a healthy worker look slow, because all
+    ///   its loads fall together when it catches up before the others.
+    /// - Work that fails alike on all workers does not move, except with the clients for Python and
+    ///   Node: while no worker can load its keys, balancing tries other workers.
     /// - A move must be cheap after a minute or two. If a cold cache multiplies a partition's cost
     ///   for longer, and workers have only a few busy partitions each, one move can cause the next
     ///   indefinitely.

@@ -9,11 +9,10 @@ const MAX_DESCRIBED: usize = 100;
 ///
 /// | key | partition |
 /// |---|---|
-/// | an integer | `key % partitions`, as in [`Lease::owns`](crate::Lease::owns). Do not use negative keys |
+/// | an integer | `key % partitions`, as in [`Lease::owns`](crate::Lease::owns). See [negative ids](#negative-ids) |
 /// | any `AsRef<[u8]>`, such as `String` or `Uuid` | [`Config::partition_of`](crate::Config::partition_of) |
 ///
-/// A negative integer can have a negative remainder, which is no partition, so no worker runs its
-/// task. `Kind` only keeps the two implementations apart, and the compiler infers it.
+/// `Kind` only keeps the two implementations apart, and the compiler infers it.
 ///
 /// For a key type of your own, delegate to a field:
 ///
@@ -26,6 +25,30 @@ const MAX_DESCRIBED: usize = 100;
 ///         self.tenant.partition_among(count)
 ///     }
 /// }
+/// ```
+///
+/// # Negative ids
+///
+/// A negative integer can have a negative remainder, which is no partition, so no worker runs its
+/// task. [`run_tasks`](crate::Peers::run_tasks) warns only if its loader returns such a key, which
+/// a query by `id % 251` never does.
+///
+/// You cannot drop the sign from the key itself, because 7 and -7 would become one task. Let the
+/// loader select by `abs(id % 251)`, and wrap each id:
+///
+/// ```
+/// use n_and_i::Key;
+///
+/// #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+/// struct ChatId(i64);
+///
+/// impl Key for ChatId {
+///     fn partition_among(&self, count: i32) -> i32 {
+///         self.0.unsigned_abs().partition_among(count)
+///     }
+/// }
+///
+/// assert_eq!(ChatId(-7).partition_among(251), 7);
 /// ```
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a `Key`",

@@ -14,7 +14,7 @@ fn programs_in_the_manual_match_the_examples() {
         ("docs/guides/getting-started.md", "feed-reader"),
         ("docs/guides/getting-started-postgres.md", "feed-reader-postgres"),
         ("docs/guides/partitions.md", "device-poller"),
-        ("docs/guides/tasks.md", "mailboxes/task"),
+        ("docs/guides/pairs.md", "pairs"),
     ] {
         let path = root.join(format!("crates/examples/examples/{example}.rs"));
         let source = read_to_string(path).unwrap();
