@@ -257,14 +257,14 @@ impl<S: Storage> KeyedState<S> {
     ///
     /// All loads and saves run in the one task of `run_each`, so they use one core. They are about
     /// two thirds of an update's work. To spread them over Tokio's threads, give each partition its
-    /// own task with `n_and_i_tokio::tasks::spawned`: `peers.run_each(spawned(async move
-    /// |partition| accounts.serve(&partition).await))`.
+    /// own task with `n_and_i_tokio::tasks::spawned`:
+    /// `peers.run_each(spawned(async move |partition| accounts.serve(&partition).await))`.
     ///
     /// A request that the forwarding layer has admitted may make further calls on any key of its
     /// partition, in any `KeyedState` that the partition's task serves.
     ///
     /// A call that is not part of such a request, as from a task that outlives its response, can
-    /// get `StateError::NotOwner`.
+    /// get [`StateError::NotOwner`] after a revocation.
     ///
     /// # Errors
     /// [`ShardError::NotServable`] if the partition is of another worker, or is being served
