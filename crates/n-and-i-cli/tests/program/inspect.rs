@@ -88,7 +88,7 @@ fn comes_to_find(url: &str, expected: &[&str]) -> Value {
 }
 
 /// Waits until the server is empty.
-fn nothing_stays(server: &RedisServer) {
+fn assert_nothing_stays(server: &RedisServer) {
     eventually("all that was written is gone", || {
         (server.command::<u64>(&["DBSIZE"]) == 0).then_some(())
     });

@@ -100,7 +100,7 @@ impl<S: Store> World<S> {
                 request.latest = process.heard.last().map_or(0, |(answer, _)| *answer);
             }
             Some(Broken::PreviousAssignment) if request.says != Says::Claims => {
-                request.had = PartitionSet::new()
+                request.had = PartitionSet::new();
             }
             Some(Broken::StandBy) if request.says == Says::StandsBy => request.says = Says::Stays,
             _ => {}

@@ -3,7 +3,7 @@
 use n_and_i_test_support::{RedisCluster, RedisServer, Sentinel, eventually};
 use serde_json::Value;
 
-use super::{comes_to_find, nothing_stays};
+use super::{assert_nothing_stays, comes_to_find};
 
 /// Returns the words of each command in the remedies that begins with `start`. A command ends
 /// before "on" or "and".
@@ -147,7 +147,7 @@ fn the_suggested_commands_repair_a_cluster() {
     assert_eq!(seen["server"]["mode"], "cluster");
     assert!(cluster.calls("incr") > 0 && cluster.calls("hset") > 0, "it did as workers do");
     for node in 0..6 {
-        nothing_stays(cluster.node(node));
+        assert_nothing_stays(cluster.node(node));
         configure_as_suggested(cluster.node(node), &seen);
     }
     comes_to_find(&url, &[]);

@@ -4,7 +4,7 @@ use n_and_i_test_support::{RedisServer, eventually};
 use serde_json::Value;
 
 use super::service::Service;
-use super::{WAYS, assert_problems, nothing_stays, report, settled_report, settles, worker};
+use super::{WAYS, assert_nothing_stays, assert_problems, report, settled_report, settles, worker};
 use crate::child::Program;
 
 /// The ACLs for pairs and for partitions, as listed in docs/operations/redis.md.
@@ -56,7 +56,7 @@ fn each_listed_permission_is_required_and_together_they_suffice() {
             );
             assert!(seen["server"].is_object() || lacking == "info", "{seen}");
         }
-        nothing_stays(&server);
+        assert_nothing_stays(&server);
     }
 }
 
@@ -92,11 +92,11 @@ fn a_service_that_refuses_info_in_scripts_is_a_finding() {
     assert!(seen["findings"][0]["remedy"].as_str().unwrap().contains("INFO"), "{seen}");
     assert!(seen["state"] == "absent" && seen["server"]["role"] == "primary", "{seen}");
     assert!(seen["findings"][0]["remedy"].as_str().unwrap().contains("share by partitions"));
-    works_with_partitions(&service, &server);
+    assert_works_with_partitions(&service, &server);
 }
 
 /// Checks that the note on data loss appears both before and after the group exists.
-fn works_with_partitions(service: &Service, server: &RedisServer) {
+fn assert_works_with_partitions(service: &Service, server: &RedisServer) {
     let options = ["--partitions", "12"];
     let assert_only_the_note = |seen: &Value| {
         assert_problems(seen, &[]);
@@ -109,7 +109,7 @@ fn works_with_partitions(service: &Service, server: &RedisServer) {
     let before = report(&service.url(), &options);
     assert_eq!(before["state"], "absent");
     assert_only_the_note(&before);
-    nothing_stays(server);
+    assert_nothing_stays(server);
     let _worker = worker(&service.url(), Some(12));
     let after = eventually("it owns all partitions", || {
         let seen = settled_report(&service.url(), &options);
@@ -129,7 +129,7 @@ fn a_killed_inspect_leaves_no_keys_behind() {
         // Kills it.
         drop(onlooker);
     }
-    nothing_stays(&server);
+    assert_nothing_stays(&server);
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn concurrent_inspect_runs_do_not_interfere() {
     for onlooker in &mut onlookers {
         assert_eq!(onlooker.end().code(), Some(3), "{:?}", onlooker.stdout());
     }
-    nothing_stays(&server);
+    assert_nothing_stays(&server);
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn a_service_that_hides_its_replication_id_is_a_finding() {
     let seen = report(&service.url(), &[]);
     assert_problems(&seen, &["does not tell scripts whether it has lost writes"]);
     assert!(seen["findings"][0]["remedy"].as_str().unwrap().contains("INFO"), "{seen}");
-    works_with_partitions(&service, &server);
+    assert_works_with_partitions(&service, &server);
 }
 
 #[test]
