@@ -5,10 +5,10 @@
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! use std::time::Duration;
 //! use n_and_i::Config;
-//! use n_and_i_postgres::PostgresRegistry;
+//! use n_and_i_postgres::{PostgresRegistry, parse_url};
 //! use sqlx::PgPool;
 //!
-//! let pool = PgPool::connect("postgres://worker@127.0.0.1/feeds").await?;
+//! let pool = PgPool::connect_lazy_with(parse_url("postgres://worker@127.0.0.1/feeds")?);
 //! let registry = PostgresRegistry::connect(&pool).await?; // creates missing tables
 //! let config = Config::new("feed-reader", Duration::from_secs(5))?.with_partitions(251)?;
 //! // let peers = n_and_i_tokio::discover(registry, config)?;
@@ -18,8 +18,8 @@
 //!
 //! It supports groups that share by partitions. Each request is one round trip and one transaction
 //! without session state, so it works through PgBouncer in transaction mode.
-//! `docs/operations/postgres.md` covers the load, the required privileges, and when to prefer
-//! Redis.
+//! `docs/operations/postgres.md` covers the load, the required privileges, a pool for production,
+//! and when to prefer Redis.
 //!
 //! With a pool, your service's sqlx features choose the runtime and TLS. Without one, call
 //! `PostgresRegistry::connect_url`, and enable this crate's feature `tokio` or `smol`, and `rustls`

@@ -67,6 +67,13 @@ use eras::SeenEras;
 /// reconnect after a restart of the server. A replacement needs one free slot on the server, and
 /// delays a request by at most an eighth of an interval.
 ///
+/// **If the first address of the host name is silent**, as with broken IPv6, sqlx never tries the
+/// next one, and workers keep logging `waiting for PostgreSQL`. Correct the DNS record, or add a
+/// working address to the URL, as in `postgres://worker@db.example.com/feeds?hostaddr=192.0.2.7`.
+/// `verify-full` still checks the name. With `hostaddr`, workers no longer follow a failover or
+/// cut-over that changes the DNS record. Do not rotate through the addresses yourself, because they
+/// may lead to different servers.
+///
 /// # Load
 ///
 /// In a group with addresses, workers that expect partitions poll eagerly for about half an

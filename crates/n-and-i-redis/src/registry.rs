@@ -29,6 +29,10 @@ const UNLIMITED: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 /// Clones share one connection. It opens on the first request and is replaced whenever its state is
 /// uncertain, so workers recover from restarts, failovers and half-open connections.
 ///
+/// Use [`connect`](Self::connect) even if your service has a pool, because renewals need a
+/// connection that nothing else uses. Your own client settings, such as a client certificate, need
+/// [`from_client`](Self::from_client), `from_cluster` or [`from_factory`](Self::from_factory).
+///
 /// If a firewall or load balancer has an idle timeout shorter than the interval, enable TCP
 /// keepalive (`redis::io::tcp::TcpSettings::set_keepalive`). Otherwise workers detect the dropped
 /// connection only when a request hangs.
@@ -96,6 +100,8 @@ impl RedisRegistry {
     /// TLS needs the feature `tokio-rustls` or `smol-rustls`, and a crypto provider. If your
     /// service has none yet, add `rustls` with its feature `ring`, and begin `main` with
     /// `rustls::crypto::ring::default_provider().install_default()`.
+    ///
+    /// A public certificate needs the system's roots, from the package `ca-certificates`.
     ///
     /// To trust a private root certificate, set the environment variable `SSL_CERT_FILE` to its PEM
     /// file. That replaces the system's roots for the whole process, so add those to the file if
