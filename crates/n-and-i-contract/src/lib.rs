@@ -37,7 +37,8 @@
 //! - After data loss, such as a failover or a restart without persistence, pass a new server ID to
 //!   the [`Table`](n_and_i::partitions::Table), the same for all workers. A store with replicas
 //!   passes this suite with a constant ID or with `None`, but can then give a task two owners. With
-//!   pairs, stamps must be lost together with their counts.
+//!   pairs, stamps must be lost together with their counts. `None` is safe only within the narrow
+//!   limit on lost writes that `docs/internals/partitions-protocol.md` in the repository gives.
 //! - A failover must stop the old primary before the new one accepts writes.
 //! - If a save fails, as after a connection reset, return the error, or repeat the load and the
 //!   answer too. Never repeat only the save, and never ignore its error.

@@ -96,6 +96,9 @@ const WARM_UP: u64 = 5;
 const STORM: u64 = 24;
 
 /// A test of an embedder's loop. The [module](self) has an example.
+///
+/// The test can miss a loop that takes a late reply for the reply to the request in flight, and a
+/// loop that dates a reply when it was sent instead of when it arrived.
 #[derive(Clone, Debug)]
 #[must_use = "a test does nothing until you call `run`"]
 pub struct LoopTest<S = Partitions> {
