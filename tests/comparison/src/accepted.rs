@@ -1,4 +1,4 @@
-//! The losses against a release that we accept. Name each one in the changelog too.
+//! The losses against a release that we accept. Document each one as a limit of its item too.
 
 /// A figure that may be far below the best release.
 pub(crate) struct Loss {
