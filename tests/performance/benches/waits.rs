@@ -5,7 +5,7 @@
 //!
 //! Each store has a group by count and one by load, with an interval of 5 seconds. A worker that
 //! loses a partition at once sends a request for it, to each process of its group in turn. That one
-//! routes the request as the routing guide does: it forwards it to the owner over TCP, and
+//! routes the request as `n_and_i_tokio::routing` shows: it forwards it to the owner over TCP, and
 //! refreshes its owners after a miss. The wait lasts from the revocation until an owner has served.
 
 use std::collections::VecDeque;

@@ -1,4 +1,4 @@
-//! The guide's task for a long-lived connection, against a server on a real socket.
+//! The example's task for a long-lived connection, against a server on a real socket.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};

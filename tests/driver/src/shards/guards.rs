@@ -97,7 +97,7 @@ async fn call(replicas: &[&Replica], key: i32) -> Result<u64, ShardError> {
     }
 }
 
-/// The guide warns of the first way, and shows the other two.
+/// The documentation of `Shards` warns of the first way, and names the other two.
 #[tokio::test(start_paused = true)]
 async fn calling_its_own_partition_in_a_hand_off_stalls_a_handler_that_holds_the_shard() {
     for (way, seconds) in [("hold the guard", 10), ("use the guard", 0), ("drop the guard", 0)] {

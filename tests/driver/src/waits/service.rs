@@ -144,7 +144,7 @@ impl Service {
         }
     }
 
-    /// The retry loop of the routing guide.
+    /// The retry loop of `n_and_i_tokio::routing`.
     async fn route(&self, worker: &Handle, key: i32) {
         loop {
             match worker.owner_of(&key).await.unwrap() {
