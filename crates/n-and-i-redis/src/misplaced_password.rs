@@ -2,7 +2,7 @@
 //!
 //! Other clients take `host,password=secret`. In a URL, all of that is the name of a host, a
 //! service or a socket. Some such URLs connect, as when the password counts as one dead sentinel of
-//! three, so they must not be refused.
+//! three, so they must not be refused. Likewise, all of `secret%40host` is the name of a host.
 
 use percent_encoding::percent_decode_str;
 use redis::RedisError;
@@ -13,7 +13,16 @@ pub(crate) const MISTAKE: &str = "a password seems to be misplaced: write user:p
 /// Returns whether a URL, or a part of one, sets a password before its parameters start.
 pub(crate) fn is_in(url: &str) -> bool {
     let (address, _) = url.split_once('?').unwrap_or((url, ""));
-    before_password(&percent_decode_str(address).decode_utf8_lossy()).is_some()
+    hosts(address).contains("%40")
+        || before_password(&percent_decode_str(address).decode_utf8_lossy()).is_some()
+}
+
+/// Strips the scheme, the credentials and the path, where present.
+fn hosts(address: &str) -> &str {
+    let (_, rest) = address.split_once("://").unwrap_or(("", address));
+    let (authority, _) = rest.split_once(['/', '#']).unwrap_or((rest, ""));
+    let (_, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
+    hosts
 }
 
 /// Returns what messages show instead of an address.

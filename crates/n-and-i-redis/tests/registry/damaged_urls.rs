@@ -79,6 +79,29 @@ fn a_misplaced_password_is_named_and_refused_only_if_the_url_cannot_connect() {
 }
 
 #[test]
+fn an_escaped_at_sign_marks_a_password_only_in_the_host() {
+    for url in [
+        "redis://sesame%40host",
+        "redis://worker%3Asesame%40host:6379/1",
+        "redis://worker:sesame%40host",
+        "redis://:open@sesame%40host",
+        "redis+sentinel://sesame%40one,two,three/service",
+    ] {
+        let shown = shown(url);
+        assert!(shown.contains("misplaced") && !shown.contains("sesame"), "{shown}");
+    }
+    for url in [
+        "redis://me%40example:open%40sesame@host",
+        "redis://host?client_name=worker%40host",
+        "redis+sentinel://host/service%40eu",
+        #[cfg(unix)]
+        "redis+unix:///run/redis%40host.sock",
+    ] {
+        assert!(!Locator::new(url).unwrap().to_string().contains("hidden"), "{url}");
+    }
+}
+
+#[test]
 fn a_damaged_url_that_parses_equals_itself_and_differs_from_an_unrelated_url() {
     let other = Locator::new("redis://elsewhere.example:7001/9").unwrap();
     let mut urls: Vec<_> = URLS.iter().map(|(start, end)| format!("{start}a%2Fb@{end}")).collect();
