@@ -4,6 +4,7 @@ mod address;
 #[cfg(feature = "alerts")]
 mod alerts;
 mod core_loop;
+mod exporters;
 mod fencing;
 mod layouts;
 mod links;
