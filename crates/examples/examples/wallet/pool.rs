@@ -1,4 +1,8 @@
 //! A connection pool with timeouts on queries and pings. sqlx's default pool has none of them.
+//!
+//! While a synchronous standby is down, this pool fills `max_connections`, and new workers cannot
+//! connect. To prevent that, give the pool a role with a `CONNECTION LIMIT`, and the registry
+//! another role, through `connect_url`. With `connect(&pool)`, the registry would share the limit.
 
 use std::io;
 use std::time::Duration;
