@@ -21,6 +21,14 @@ pub(crate) enum Stop {
 }
 
 impl Stop {
+    /// Adds the step that preceded the request to the description of a breach.
+    pub(crate) fn after(mut self, step: &str) -> Self {
+        if let Self::Breach(breach) | Self::Unavailable(breach) = &mut self {
+            breach.asked = format!("{}, after {step}", breach.asked);
+        }
+        self
+    }
+
     /// Marks a breach as a lack of progress that may be retried, if the condition holds.
     pub(crate) fn unavailable_if(self, condition: bool) -> Self {
         match self {

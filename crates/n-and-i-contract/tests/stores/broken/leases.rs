@@ -19,6 +19,10 @@ impl Broken {
         if self.fault == Fault::KeepsLock {
             self.lock(&tag).await;
         }
+        let has_other_terms = request.terms.is_some_and(|terms| terms != group.terms().into());
+        if self.fault == Fault::FailsOtherTerms && has_other_terms {
+            return Err(RegistrationError::NotExecuted("other terms".into()));
+        }
         let mut answer = self.inner.lease(&group, request).await?;
         self.shared().locked.remove(&tag);
         if let (Fault::Racy, Answer::Renewed(renewed)) = (self.fault, &mut answer) {
@@ -48,6 +52,16 @@ impl Broken {
             Fault::KeepsReturned => request.returns = "".parse().unwrap(),
             Fault::ForgetsClaims if request.says == Says::Claims => request.says = Says::Stays,
             Fault::ForgetsQueue if request.says == Says::StandsBy => request.says = Says::Stays,
+            Fault::ForgetsReportedToken => {
+                shared.tokens.insert(tag.to_owned(), request.token);
+                request.token = 0;
+            }
+            Fault::DropsTerms => request.terms = None,
+            Fault::WithholdsAfterLeave
+                if request.says == Says::Leaves && tag.contains("-workers-") =>
+            {
+                shared.left.insert(tag.to_owned());
+            }
             Fault::RefusesForEver => request.silent = None,
             _ => {}
         }
@@ -65,6 +79,13 @@ impl Broken {
                 let Some(granted) = &mut renewed.has else { return };
                 if self.fault == Fault::SameToken {
                     granted.token = *shared.tokens.entry(tag.to_owned()).or_insert(granted.token);
+                }
+                if self.fault == Fault::ForgetsReportedToken {
+                    granted.token = granted.token.max(shared.tokens[tag] + 1);
+                }
+                if shared.left.contains(tag) && renewed.members > 2 {
+                    granted.partitions =
+                        granted.partitions.difference(&granted.partitions.highest(1));
                 }
                 if self.fault == Fault::GivesTwice && !granted.partitions.is_empty() {
                     granted.partitions = granted.partitions.union(&"0".parse().unwrap());

@@ -21,6 +21,19 @@ enum Writes {
     Conflicting,
 }
 
+/// How the store prepares for data loss.
+#[derive(Clone, Copy, PartialEq)]
+enum DataLoss {
+    /// It passes a server ID.
+    Detected,
+    /// It has no server ID, and relies on the workers' requests.
+    Undetected,
+    /// It has no server ID, and drops `Request::latest`.
+    DropsLatest,
+    /// It creates a missing row with `Table::vacant`.
+    StartsVacant,
+}
+
 #[derive(Clone)]
 struct WholeRow {
     rows: Arc<Mutex<HashMap<String, Row>>>,
@@ -29,6 +42,7 @@ struct WholeRow {
     /// The groups for which a call of the view is under way.
     views: Arc<Mutex<HashSet<String>>>,
     writes: Writes,
+    data_loss: DataLoss,
     clock: Tokio,
 }
 
@@ -49,13 +63,27 @@ impl WholeRow {
 impl LeaseStore for WholeRow {
     const KIND: &'static str = "whole-row";
 
-    async fn execute(&self, group: &Group, request: Request) -> Result<Answer, RegistrationError> {
+    async fn execute(
+        &self,
+        group: &Group,
+        mut request: Request,
+    ) -> Result<Answer, RegistrationError> {
         let _locked = self.lock.lock().await;
         if self.writes == Writes::Conflicting && self.views.lock().unwrap().contains(group.tag()) {
             return Err(RegistrationError::NotExecuted("conflict".into()));
         }
+        let server = match self.data_loss {
+            DataLoss::Detected | DataLoss::StartsVacant => Some(0),
+            DataLoss::Undetected | DataLoss::DropsLatest => None,
+        };
+        if self.data_loss == DataLoss::DropsLatest {
+            request.latest = 0;
+        }
         let answer = self.update(group, |(table, notes), now| {
-            let mut answer = Table::answer(table, group.terms().into(), &request, now, Some(0));
+            if self.data_loss == DataLoss::StartsVacant && table.is_none() {
+                *table = Some(Table::vacant(group.terms().into(), &request, now, server));
+            }
+            let mut answer = Table::answer(table, group.terms().into(), &request, now, server);
             notes.annotate(table.as_ref(), request.worker, &mut answer);
             answer
         });
@@ -77,13 +105,14 @@ impl LeaseStore for WholeRow {
     }
 }
 
-async fn check(writes: Writes) -> Result<Report, Breaches> {
+async fn check(writes: Writes, data_loss: DataLoss) -> Result<Report, Breaches> {
     let clock = Tokio::with_tokio_clock();
     let store = WholeRow {
         rows: Arc::default(),
         lock: Arc::default(),
         views: Arc::default(),
         writes,
+        data_loss,
         clock,
     };
     Contract::new().check(Tokio::with_tokio_clock(), async || store.clone()).await
@@ -91,12 +120,26 @@ async fn check(writes: Writes) -> Result<Report, Breaches> {
 
 #[tokio::test(start_paused = true)]
 async fn a_view_that_saves_the_table_without_the_lock_is_caught() {
-    check(Writes::Locked).await.unwrap();
-    let breaches = check(Writes::Unlocked).await.expect_err("it undoes requests");
+    check(Writes::Locked, DataLoss::Detected).await.unwrap();
+    let breaches =
+        check(Writes::Unlocked, DataLoss::Detected).await.expect_err("it undoes requests");
     assert!(super::found_by_partitions(&breaches).contains(&Check::Concurrent), "{breaches}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_store_that_fails_requests_on_write_conflicts_passes_the_checks() {
-    check(Writes::Conflicting).await.unwrap();
+    check(Writes::Conflicting, DataLoss::Detected).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_creates_a_missing_row_as_vacant_is_caught() {
+    let breaches = check(Writes::Locked, DataLoss::StartsVacant).await.expect_err("it is broken");
+    assert_eq!(super::found_by_partitions(&breaches), [Check::Claims].into(), "{breaches}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_without_a_server_id_must_notice_a_lost_renewal() {
+    check(Writes::Locked, DataLoss::Undetected).await.unwrap();
+    let breaches = check(Writes::Locked, DataLoss::DropsLatest).await.expect_err("it is broken");
+    assert_eq!(super::found_by_partitions(&breaches), [Check::Eras].into(), "{breaches}");
 }
