@@ -162,11 +162,20 @@ impl FromStr for Fault {
 #[derive(Clone, PartialEq)]
 pub struct Faults {
     rates: [f64; Fault::ALL.len()],
-    /// The maximum clock drift of each worker: 0.01 is one percent, and 0.5 is the limit.
+    /// The maximum clock drift of each worker: 0.01 is one percent. It is capped at 0.5.
+    ///
+    /// Clocks drift in both directions, so two can differ by twice this value. The guarantees allow
+    /// a difference of 1.5 %, which makes 0.0075 the supported limit.
     pub clock_rate: f64,
     /// Whether workers have different gaps, from a fifth of the configured one to three times it.
+    ///
+    /// With pairs, this weakens the check of recovery. The recovery period is
+    /// [extended](crate::Scenario::with_weather) until the group is first seen settled, so a group
+    /// that keeps flapping often passes. Also assert on
+    /// [`served_mean`](crate::Outcome::served_mean).
     pub mixed_gaps: bool,
     /// The number of workers from other implementations, which only increment the counters.
+    /// With pairs, they turn the check of recovery off, because their tasks have no visible owner.
     pub foreign: u32,
 }
 
