@@ -33,6 +33,12 @@ pub(crate) struct Run {
     pub(crate) seed: u64,
 }
 
+impl Run {
+    fn asks_for_faults(&self) -> bool {
+        self.settings.iter().any(|(name, value)| *name == "faults" && value != "none")
+    }
+}
+
 /// Names and values, as in a JSON object. All runs have the same names.
 pub(crate) type Fields = Vec<(&'static str, Value)>;
 
@@ -42,10 +48,12 @@ pub(crate) fn run(simulation: Simulation) -> io::Result<ExitCode> {
     let mut table = None;
     let mut runs = 0_usize;
     let mut broken = 0;
+    let mut without_faults = 0;
     for run in simulation.runs {
         let outcome = run.scenario.run(run.seed);
         runs += 1;
         broken += usize::from(outcome.violation.is_some());
+        without_faults += usize::from(run.asks_for_faults() && outcome.faults.is_empty());
         let fields: Fields = run.settings.iter().cloned().chain(figures(&outcome)).collect();
         if simulation.json {
             let mut line = Vec::new();
@@ -58,6 +66,10 @@ pub(crate) fn run(simulation: Simulation) -> io::Result<ExitCode> {
     }
     if let Some(table) = table {
         ignore_closed_pipe(table.write(&mut output))?;
+        if without_faults > 0 {
+            let note = format!("No fault occurred in {without_faults} of {runs} runs.");
+            ignore_closed_pipe(writeln!(output, "\n{note} Raise --intervals or the fault rates."))?;
+        }
     }
     if broken > 0 {
         let alarm = format!("{broken} of {runs} runs broke the promise: see violation");

@@ -50,6 +50,20 @@ fn a_single_run_prints_a_table_with_one_row() {
 }
 
 #[test]
+fn runs_in_which_no_fault_occurred_are_pointed_out() {
+    let note = |options: &[&str]| {
+        let (code, lines, errors) = run(&[&["simulate"], options]);
+        assert_eq!(code, Some(0), "{errors}");
+        lines.into_iter().find(|line| line.starts_with("No fault"))
+    };
+    let expected = "No fault occurred in 1 of 1 runs. Raise --intervals or the fault rates.";
+    assert_eq!(note(&["--intervals=14"]).as_deref(), Some(expected));
+    assert_eq!(note(&["--intervals=40", "--faults=crash=1e-300"]).as_deref(), Some(expected));
+    assert_eq!(note(&["--intervals=40"]), None);
+    assert_eq!(note(&["--intervals=14", "--faults=none"]), None);
+}
+
+#[test]
 fn lists_of_values_run_in_every_combination() {
     let options = ["--faults=none", "--intervals=120", "--gap=0.1,0.3", "--workers=2,4,30"];
     let (code, lines, errors) = run(&[&["simulate"], &options]);
