@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use n_and_i::{DrainWindow, Handle, Instant, Lease, Partitions, Peers};
 use n_and_i_test_support::manual::{
-    DRAINED, Driver, INTERVAL, Time, change, partitioned, poll_change, start_with,
+    DRAINED, Driver, INTERVAL, Protocol, Time, change, partitioned, poll_change, start_with,
 };
 use n_and_i_test_support::{Fault, Link};
 
 /// A worker that is alone and owns everything, half an interval after its third registration.
 fn alone() -> (Time, Link, Driver, Peers<Partitions>, Lease<Partitions>) {
-    let (time, registry, mut driver, mut peers) = start_with(partitioned());
+    let (time, registry, mut driver, mut peers) = start_with(partitioned(), Protocol::Legacy);
     driver.run(INTERVAL * 5 / 2);
     let lease = change(&mut peers).lease().unwrap();
     assert_eq!(lease.to_string(), "partitions 0-3");
@@ -99,7 +99,7 @@ fn gaining_partitions_replaces_the_lease_without_a_drain() {
 #[test]
 fn merged_changes_keep_the_first_drain_deadline() {
     for (is_read, drained) in [(true, Some(DRAINED)), (false, None)] {
-        let (_time, registry, mut driver, mut peers) = start_with(partitioned());
+        let (_time, registry, mut driver, mut peers) = start_with(partitioned(), Protocol::Legacy);
         driver.run(INTERVAL * 5 / 2);
         assert!(!is_read || change(&mut peers).lease().is_some());
         // Less, then more.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use n_and_i::{Config, Lease, Peers};
 use n_and_i_test_support::manual::{
-    Driver, INTERVAL, Loop, Outcome, Time, config, on_stall, poll_change, start_with,
+    Driver, INTERVAL, Loop, Outcome, Protocol, Time, config, on_stall, poll_change, start_with,
 };
 use n_and_i_test_support::{Fault, Link};
 
@@ -58,26 +58,35 @@ impl Worker {
         W: Fn(Time, Lease) -> F + 'static,
         F: Future<Output = Outcome> + 'static,
     {
-        Self::start_with(config(), then)
+        Self::start_with(config(), Protocol::Current, then)
     }
 
     /// Like `start`, in a group with this configuration.
-    pub(crate) fn start_with<S: 'static, W, F>(config: Config<S>, then: W) -> Self
+    pub(crate) fn start_with<S: 'static, W, F>(
+        config: Config<S>,
+        protocol: Protocol,
+        then: W,
+    ) -> Self
     where
         W: Fn(Time, Lease<S>) -> F + 'static,
         F: Future<Output = Outcome> + 'static,
     {
         let changes_read = 0;
-        Self::start_late(config, changes_read, then)
+        Self::start_late(config, protocol, changes_read, then)
     }
 
     /// Like `start_with`, with a loop that begins after `read` changes were read.
-    pub(crate) fn start_late<S: 'static, W, F>(config: Config<S>, read: usize, then: W) -> Self
+    pub(crate) fn start_late<S: 'static, W, F>(
+        config: Config<S>,
+        protocol: Protocol,
+        read: usize,
+        then: W,
+    ) -> Self
     where
         W: Fn(Time, Lease<S>) -> F + 'static,
         F: Future<Output = Outcome> + 'static,
     {
-        let (time, registry, mut driver, mut peers) = start_with(config);
+        let (time, registry, mut driver, mut peers) = start_with(config, protocol);
         for _ in 0..read {
             wait_for_change(&mut driver, &mut peers);
         }
