@@ -30,6 +30,9 @@ pub(super) struct Draft {
     /// placeholder.
     ids: Vec<WorkerId>,
     pub(super) workers: Vec<Worker>,
+    /// Whether each worker was new when the draft began. The end of a probation also sets a
+    /// worker's `is_new`, but is no change of membership.
+    has_joined: Vec<bool>,
     /// The most partitions that each worker can have.
     limits: Vec<usize>,
     /// Each partition's load, and its owner so far as an index into `workers`.
@@ -55,6 +58,7 @@ impl Draft {
         let mut draft = Self {
             ids: Vec::new(),
             workers: Vec::new(),
+            has_joined: Vec::new(),
             limits: Vec::new(),
             has_newcomer: false,
             costs: planner::fractions(&partitions),
@@ -147,17 +151,18 @@ impl Draft {
             }
         }
         self.ids.push(id);
+        self.has_joined.push(worker.is_new);
         self.workers.push(worker);
     }
 
     /// Returns the partitions whose owner differs from the previous plan, each with its cause.
     pub(super) fn moves(&self, census: &Census<'_>, outcome: &Outcome) -> Vec<Move> {
         // The planner's move counts as caused by load if it takes the partition from one worker,
-        // and gives it to another that is not new. A move from before the planner ran (`relocated`)
-        // has its own cause. All others are due to a change of membership.
+        // and gives it to another that has not just joined. A move from before the planner ran
+        // (`relocated`) has its own cause. All others are due to a change of membership.
         let mut causes = vec![Cause::Membership; self.partitions.len()];
         for step in outcome.moves.iter().filter(|step| step.from.is_some()) {
-            if !self.workers[step.to].is_new {
+            if !self.has_joined[step.to] {
                 causes[step.partition] = Cause::Load;
             }
         }

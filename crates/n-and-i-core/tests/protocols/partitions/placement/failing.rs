@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use n_and_i_core::partitions::PartitionSet;
-use n_and_i_core::placement::Cause;
+use n_and_i_core::placement::{Cause, Diagnostic};
 
 use super::group::{BY_COUNT, Group};
 
@@ -54,6 +54,35 @@ fn a_broken_worker_is_probed_ever_less_often_and_gets_work_in_steps_once_it_reco
     group.workers[0].broken = PartitionSet::new();
     assert_eq!([(); 3].map(|()| next_change(&mut group).1), [1, 5, 8]);
     assert_eq!(group.counts(), [8; 3]);
+}
+
+/// Returns the causes of the moves that the workers have reported since the previous call.
+fn take_causes(group: &mut Group) -> BTreeSet<Cause> {
+    let causes = group.tally.diagnostics.drain(..).filter_map(|diagnostic| match diagnostic {
+        Diagnostic::Assigned { cause, .. } => Some(cause),
+        _ => None,
+    });
+    causes.collect()
+}
+
+#[test]
+fn partitions_return_after_a_probation_for_load_and_go_to_a_new_worker_for_membership() {
+    let mut group = three_sharing(24);
+    group.workers[0].broken = PartitionSet::all(24);
+    group.run_seconds(40.0);
+    assert_eq!(group.counts(), [0, 12, 12]);
+    take_causes(&mut group);
+
+    group.workers[0].broken = PartitionSet::new();
+    group.run_seconds(400.0);
+    assert_eq!(group.counts(), [8; 3]);
+    assert_eq!(take_causes(&mut group), [Cause::Load].into());
+    assert_eq!(group.summary().moves[0].cause, Cause::Load);
+
+    group.start(1);
+    group.run_seconds(60.0);
+    assert_eq!(group.counts(), [6; 4]);
+    assert_eq!(group.summary().moves[0].cause, Cause::Membership);
 }
 
 #[test]
