@@ -1,0 +1,97 @@
+//! How often a member warns of workers that its group refuses.
+
+use std::time::Duration;
+
+use n_and_i::{Config, Handle, Partitions, Registered, RegistrationError, Registry, Request};
+use n_and_i_test_support::paused::{join, pass};
+use n_and_i_test_support::{Link, Log, Server};
+
+const HOUR: f64 = 3_600.0;
+
+/// Redis reports refusals only to an interval's first registration. This is the link of a member
+/// that comes first in every third interval.
+struct SometimesFirst(Link);
+
+impl Registry for SometimesFirst {
+    fn kind(&self) -> &'static str {
+        "sometimes first"
+    }
+
+    fn keeps_places(&self) -> bool {
+        true
+    }
+
+    async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
+        let mut registered = self.0.register(request).await?;
+        if !registered.reply.interval.is_multiple_of(3) {
+            registered.refused = None;
+        }
+        Ok(registered)
+    }
+}
+
+fn start<S: Send + 'static>(registry: impl Registry, config: Config<S>) -> Handle {
+    let mut peers = join(registry, config);
+    let handle = peers.handle();
+    tokio::spawn(async move { while peers.next().await.is_some() {} });
+    handle
+}
+
+/// Starts a member, and then twice deploys a worker with the `wrong` configuration for an hour.
+async fn assert_one_warning_for_each_deployment<S: Clone + Send + 'static>(
+    link: Link,
+    right: Config<S>,
+    wrong: Config<S>,
+) {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let warnings =
+        || log.events().iter().filter(|event| event.message == "workers refused").count();
+    link.enable_hand_offs();
+    if link.keeps_leases() {
+        start(link.clone(), right);
+    } else {
+        start(SometimesFirst(link.clone()), right);
+    }
+
+    for earlier_deployments in 0..2 {
+        pass(HOUR).await;
+        assert_eq!(warnings(), earlier_deployments);
+        let refused = start(link.clone(), wrong.clone());
+        pass(HOUR).await;
+        assert_eq!(warnings(), earlier_deployments + 1);
+        refused.stop();
+    }
+}
+
+fn with_partitions(count: i32) -> Config<Partitions> {
+    with_interval(60).with_partitions(count).unwrap()
+}
+
+fn with_interval(seconds: u64) -> Config {
+    Config::new("feeds", Duration::from_secs(seconds)).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_pairs_a_member_warns_once_each_time_a_wrong_deployment_returns() {
+    let link = Server::new().link().pairs_only();
+    assert_one_warning_for_each_deployment(link, with_interval(60), with_interval(70)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_a_long_interval_a_member_warns_once_each_time_a_wrong_deployment_returns() {
+    let link = Server::new().link().pairs_only();
+    assert_one_warning_for_each_deployment(link, with_interval(300), with_interval(200)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_partitions_a_member_warns_once_each_time_a_wrong_deployment_returns() {
+    let link = Server::new().link();
+    assert_one_warning_for_each_deployment(link, with_partitions(4), with_partitions(8)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_legacy_partitions_a_member_warns_once_each_time_a_wrong_deployment_returns() {
+    let link = Server::new().link().legacy();
+    assert_one_warning_for_each_deployment(link, with_partitions(4), with_partitions(8)).await;
+}
