@@ -76,6 +76,10 @@ async def work(key: int | str, token: int) -> None:
             await to_thread(wait_for_gate)
         if key == "queued":
             await to_thread(print, "queued call runs", flush=True)
+        if key == "iterates":
+            rows = iter(["the only row"])
+            while True:
+                print(await to_thread(next, rows), flush=True)
         if key == "deaf":
             with suppress(asyncio.CancelledError):
                 await asyncio.Event().wait()
