@@ -42,3 +42,15 @@ fn an_ignored_postgres_url_parameter_is_reported_only_if_it_names_another_databa
     let url = |name| format!("{}?database={name}", database.url());
     only_a_difference_is_reported("--postgres", &url(database.name()), &url("hunter2"));
 }
+
+#[test]
+fn each_ignored_url_parameter_has_its_own_warning() {
+    let server = RedisServer::start();
+    let url = format!("redis://127.0.0.1:{}?db=3&ssl=true", server.port());
+    let worker = Program::run(&mut worker(&["--redis", &url]));
+    let list = Program::start(&["inspect", "--list", "--redis", &url]);
+    for program in [worker, list] {
+        program.wait_for_error("workers use database 0");
+        program.wait_for_error("the connection is not encrypted");
+    }
+}
