@@ -259,3 +259,10 @@ fn the_help_lists_every_field_and_fault() {
         assert!(words.contains(&entry), "no {entry:?} in {text}");
     }
 }
+
+#[test]
+fn a_list_of_leads_may_start_with_a_negative_number() {
+    let runs = objects(&["--scenario", "rolling-restart", "--lead", "-0.2,0.2"]);
+    let leads: Vec<_> = runs.iter().map(|run| run["lead"].to_string()).collect();
+    assert_eq!(leads, ["-0.2", "0.2"]);
+}
