@@ -67,6 +67,10 @@ pub struct Failing {
 }
 
 impl Failing {
+    /// The most failing partitions that a worker publishes. Only for `n-and-i inspect`.
+    #[doc(hidden)]
+    pub const MAX_PUBLISHED: usize = MAX_FAILING;
+
     /// From this many consecutive failures on, a worker publishes the failure.
     pub const PERSISTENT: u32 = 3;
 
