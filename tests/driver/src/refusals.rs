@@ -37,6 +37,10 @@ fn start<S: Send + 'static>(registry: impl Registry, config: Config<S>) -> Handl
     handle
 }
 
+fn warnings(log: &Log) -> usize {
+    log.events().iter().filter(|event| event.message == "workers refused").count()
+}
+
 /// Starts a member, and then twice deploys a worker with the `wrong` configuration for an hour.
 async fn assert_one_warning_for_each_deployment<S: Clone + Send + 'static>(
     link: Link,
@@ -45,8 +49,6 @@ async fn assert_one_warning_for_each_deployment<S: Clone + Send + 'static>(
 ) {
     let log = Log::default();
     let _logging = tracing::subscriber::set_default(log.clone());
-    let warnings =
-        || log.events().iter().filter(|event| event.message == "workers refused").count();
     link.enable_hand_offs();
     if link.keeps_leases() {
         start(link.clone(), right);
@@ -56,10 +58,10 @@ async fn assert_one_warning_for_each_deployment<S: Clone + Send + 'static>(
 
     for earlier_deployments in 0..2 {
         pass(HOUR).await;
-        assert_eq!(warnings(), earlier_deployments);
+        assert_eq!(warnings(&log), earlier_deployments);
         let refused = start(link.clone(), wrong.clone());
         pass(HOUR).await;
-        assert_eq!(warnings(), earlier_deployments + 1);
+        assert_eq!(warnings(&log), earlier_deployments + 1);
         refused.stop();
     }
 }
@@ -94,4 +96,20 @@ async fn with_partitions_a_member_warns_once_each_time_a_wrong_deployment_return
 async fn with_legacy_partitions_a_member_warns_once_each_time_a_wrong_deployment_returns() {
     let link = Server::new().link().legacy();
     assert_one_warning_for_each_deployment(link, with_partitions(4), with_partitions(8)).await;
+}
+
+/// A report has the parameters of the worker that was refused last, so it keeps changing.
+#[tokio::test(start_paused = true)]
+async fn two_different_wrong_deployments_do_not_repeat_their_warnings() {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let server = Server::new();
+    for count in [4, 8, 16] {
+        start(server.link(), with_partitions(count));
+        pass(305.0).await;
+    }
+    pass(HOUR).await;
+    // One for the first wrong worker alone, and at most one for each while both are refused.
+    let count = warnings(&log);
+    assert!((2..=3).contains(&count), "{count} warnings");
 }
