@@ -1,0 +1,173 @@
+//! Finds a task that kills its process, and holds it back. This file needs `serde_json` and
+//! `tracing`.
+//!
+//! An abort, a stack overflow, a segfault or a failed allocation in one task kills each of the
+//! task's owners in turn. So the guard keeps a task's key in a local file while the task is being
+//! polled. A key that the next process finds there was running at the moment of death. Once may be
+//! chance, so the guard refuses a key only while it has two such deaths within the last hour. The
+//! refusal is an ordinary error, so the log and `n-and-i inspect` name the task.
+//!
+//! # Requirements and cost
+//!
+//! - The guard needs Unix.
+//! - Each worker needs a directory of its own, preferably in memory. The directory must outlast a
+//!   restart but no deployment, so that a fixed task runs at once. In Kubernetes, use an `emptyDir`
+//!   with `medium: Memory`.
+//! - Each poll costs two small writes.
+//! - [`CrashGuard::call`] must not wrap blocking I/O, or a death blames every waiting task.
+//!
+//! # Limits
+//!
+//! The guard is a heuristic.
+//!
+//! - Each worker learns by dying twice. New pods learn again, and so does a worker whose hold has
+//!   expired.
+//! - It does not help against many bad keys at once, a crash on a thread that `call` has not
+//!   marked, or a memory leak that other tasks tip over the limit.
+//! - It can hold back an innocent task that computes nearly all the time, or when memory is short
+//!   overall. In trials, one of four such groups did not recover.
+//! - It identifies a key by its `Debug` text, which must be the same in each process. A key whose
+//!   text has 1,024 bytes or more is not guarded.
+
+use std::collections::BTreeSet;
+use std::ffi::CStr;
+use std::fmt::Debug;
+use std::fs::{self, File};
+use std::future::poll_fn;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::pin::pin;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::UNIX_EPOCH;
+
+/// How many recent deaths hold a key back.
+const DEATH_LIMIT: usize = 2;
+/// How long a death counts against a key.
+const WINDOW_SECONDS: u64 = 3600;
+/// The size of a slot in the file `running`.
+const SLOT_BYTES: usize = 1024;
+
+/// Records which tasks are running, and refuses those in which earlier processes died.
+pub(crate) struct CrashGuard {
+    /// One slot for each running key, which ends with a zero byte. A free slot starts with one.
+    /// The file needs no `fsync`, because the kernel keeps the writes of a process that dies.
+    running: File,
+    /// The offsets of the slots in use. Several threads can mark keys at once.
+    used_slots: Mutex<BTreeSet<u64>>,
+    /// The Unix time at which each death was detected, and the key that was running.
+    deaths: Vec<(u64, String)>,
+}
+
+impl CrashGuard {
+    /// Counts a death against each key that the previous process left running. Call it once, at
+    /// startup. It ignores damaged content, and fails only if it cannot write its files.
+    pub(crate) fn open(directory: &Path) -> io::Result<Self> {
+        fs::create_dir_all(directory)?;
+        let running_path = directory.join("running");
+        let deaths_path = directory.join("deaths");
+
+        let mut deaths = read_deaths(&deaths_path);
+        deaths.retain(|(time, _)| is_recent(*time));
+        for key in read_running_keys(&running_path) {
+            tracing::warn!(%key, "the previous process died in this task");
+            deaths.push((unix_time(), key));
+        }
+
+        // Empty the slots first, so that a crash between these writes cannot count a death twice.
+        let running = File::create(running_path)?;
+        fs::write(deaths_path, serde_json::to_vec(&deaths)?)?;
+        Ok(Self { running, used_slots: Mutex::default(), deaths })
+    }
+
+    /// Runs `work`, and marks `key` as running during each poll. If `key` is held back, returns an
+    /// error without polling `work`.
+    pub(crate) async fn run<T>(
+        &self,
+        key: impl Debug,
+        work: impl Future<Output = T>,
+    ) -> io::Result<T> {
+        if self.is_held_back(&format!("{key:?}")) {
+            return Err(io::Error::other("held back: the process keeps dying in this task"));
+        }
+        let mut work = pin!(work);
+        let marked_work = poll_fn(|context| self.call(&key, || work.as_mut().poll(context)));
+        Ok(marked_work.await)
+    }
+
+    /// Calls `work`, and marks `key` as running meanwhile. Use it for what a task computes on
+    /// another thread, with the key that the task passed to [`Self::run`]. Only `run` refuses keys.
+    pub(crate) fn call<T>(&self, key: impl Debug, work: impl FnOnce() -> T) -> T {
+        let slot = self.reserve_slot();
+        slot.write(&format!("{key:?}\0"));
+        work()
+    }
+
+    fn is_held_back(&self, key: &str) -> bool {
+        let deaths = self.deaths.iter().filter(|(time, blamed)| blamed == key && is_recent(*time));
+        deaths.count() >= DEATH_LIMIT
+    }
+
+    fn reserve_slot(&self) -> Slot<'_> {
+        let mut used_slots = self.lock_slots();
+        let mut offset = 0;
+        while used_slots.contains(&offset) {
+            offset += SLOT_BYTES as u64;
+        }
+        used_slots.insert(offset);
+        Slot { guard: self, offset }
+    }
+
+    fn lock_slots(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+        self.used_slots.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A reserved slot. Dropping it clears the key, so a panic that unwinds does not count as a death.
+struct Slot<'a> {
+    guard: &'a CrashGuard,
+    offset: u64,
+}
+
+impl Slot<'_> {
+    fn write(&self, text: &str) {
+        if text.len() <= SLOT_BYTES {
+            // If the disk is full, running unguarded is better than failing every task.
+            _ = self.guard.running.write_all_at(text.as_bytes(), self.offset);
+        }
+    }
+}
+
+impl Drop for Slot<'_> {
+    fn drop(&mut self) {
+        self.write("\0");
+        self.guard.lock_slots().remove(&self.offset);
+    }
+}
+
+fn read_deaths(path: &Path) -> Vec<(u64, String)> {
+    let json = fs::read(path).unwrap_or_default();
+    serde_json::from_slice(&json).unwrap_or_default()
+}
+
+/// Returns each key once, even if it was running on several threads.
+fn read_running_keys(path: &Path) -> BTreeSet<String> {
+    let slots = fs::read(path).unwrap_or_default();
+    slots.chunks(SLOT_BYTES).filter_map(parse_slot).collect()
+}
+
+/// Returns the slot's key, or `None` if the slot is free or damaged.
+fn parse_slot(slot: &[u8]) -> Option<String> {
+    let bytes = CStr::from_bytes_until_nul(slot).ok()?;
+    let key = bytes.to_str().ok()?;
+    if key.is_empty() { None } else { Some(key.to_owned()) }
+}
+
+/// Whether a death still counts. One far in the future does not, in case the clock stepped back.
+fn is_recent(time: u64) -> bool {
+    unix_time().abs_diff(time) < WINDOW_SECONDS
+}
+
+fn unix_time() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+}
