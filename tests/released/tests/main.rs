@@ -11,3 +11,4 @@ mod v0_1_3;
 mod v0_1_5;
 mod v0_1_6;
 mod v0_1_8;
+mod v0_1_9;
