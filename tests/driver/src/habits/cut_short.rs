@@ -10,6 +10,8 @@ use tokio::runtime::Builder;
 use super::{join_with_hand_offs, next_lease};
 use crate::spawn::spawn_boxed;
 
+const CUT_SHORT: &str = "shutdown was cut short";
+
 /// How `main` ends, after its worker has got a lease.
 #[derive(Clone, Copy)]
 enum Exit {
@@ -19,6 +21,8 @@ enum Exit {
     ReturnsInShutdown,
     /// Begins a graceful shutdown, and drops `Peers` while the runtime goes on.
     DropsInShutdown,
+    /// Awaits `run`, whose work returns on the shutdown signal, under a live lease.
+    SharesSignal,
     /// Leaves its loop with `break`.
     Breaks,
     /// Returns while the worker runs, as a test does.
@@ -57,6 +61,19 @@ async fn run_main<S: Clone + 'static>(config: Config<S>, exit: Exit) {
             pass(0.1).await;
             drop(peers);
         }
+        Exit::SharesSignal => {
+            // A lease outlasts the signal only if there is another member to announce the stop to.
+            spawn_boxed(work(join_with_hand_offs(&server, config)));
+            next_lease(&mut peers).await;
+            pass(30.0).await;
+            let running = peers.with_graceful_shutdown(pass(1.0)).run(async |lease| {
+                // The warning needs the worker to see the signal first.
+                pass(1.01).await;
+                assert!(lease.is_live());
+                Ok::<_, Infallible>(())
+            });
+            running.await.unwrap();
+        }
         Exit::Breaks => drop(peers),
         Exit::Returns => {
             spawn_boxed(work(peers));
@@ -73,25 +90,33 @@ async fn run_main<S: Clone + 'static>(config: Config<S>, exit: Exit) {
     pass(0.1).await;
 }
 
-/// Runs `main` and then drops its runtime, like `#[tokio::main]`. Counts the warnings.
-fn warnings_of(main: impl Future<Output = ()>) -> usize {
+/// Runs `main` and then drops its runtime, like `#[tokio::main]`. Returns what it logged.
+fn log_of(main: impl Future<Output = ()>) -> Log {
     let log = Log::default();
     let _logging = tracing::subscriber::set_default(log.clone());
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     runtime.block_on(main);
     drop(runtime);
-    log.count("shutdown was cut short")
+    log
 }
 
 /// Counts the warnings with pairs and with partitions.
 fn warnings_in_both_modes(exit: Exit) -> [usize; 2] {
-    [warnings_of(run_main(pairs("feeds"), exit)), warnings_of(run_main(partitions(4), exit))]
+    let logs = [log_of(run_main(pairs("feeds"), exit)), log_of(run_main(partitions(4), exit))];
+    logs.map(|log| log.count(CUT_SHORT))
 }
 
 #[test]
 fn a_main_that_abandons_a_graceful_shutdown_warns_once() {
     assert_eq!(warnings_in_both_modes(Exit::ReturnsInShutdown), [1, 1]);
     assert_eq!(warnings_in_both_modes(Exit::DropsInShutdown), [1, 1]);
+}
+
+#[test]
+fn the_advice_names_work_that_returns_on_the_shutdown_signal() {
+    let config = partitions(4).with_announced_stop(true);
+    let warning = log_of(run_main(config, Exit::SharesSignal)).find(CUT_SHORT).unwrap();
+    assert!(warning.fields["advice"].contains("signal to the worker alone"));
 }
 
 #[test]
