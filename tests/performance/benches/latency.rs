@@ -2,6 +2,8 @@
 //! that its lease has expired.
 //!
 //! `cargo bench -p n-and-i-performance --bench latency` takes about a minute.
+//!
+//! The time of a lookup excludes hashing the key, and includes dropping the answer.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -6,6 +6,10 @@
 //!
 //! A cell is the mean loss of several groups, in seconds of the whole group's work. The benchmark
 //! fails if a task has two owners, or if a group does not recover. `SEED` sets the workers' ids.
+//!
+//! The figures depend on neither the machine nor the build. Requests in the outage time out after
+//! 2.5 s, and reconnecting takes no time. A client with a shorter timeout retries at other moments,
+//! which shifts a cell by up to 1.5 s either way.
 
 use std::convert::Infallible;
 

@@ -7,6 +7,8 @@
 //! The workers share one process, but each has its own connections and keeps its own cache of
 //! owners. A worker that loses a partition at once sends a request for it to another worker, which
 //! routes it by a function call. The wait lasts from the revocation until an owner has served.
+//!
+//! For the manual's figures, the workers' process shares two cores with the store.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

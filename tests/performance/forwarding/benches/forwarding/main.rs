@@ -8,6 +8,11 @@
 //! layer by HTTP/2. The CPU times are those of the server that h2load calls, which is the one that
 //! forwards. Over HTTP/1.1, the layer and nginx spend the same time in the kernel, and most of the
 //! layer's other time is spread over hyper, Tokio and the allocator.
+//!
+//! The rates of the seven rounds differ by a factor of about two, so trust the CPU times more.
+//!
+//! Most of what `codegen-units = 1` saves comes from the 64 KB that hyper reserves for up to 1,000
+//! headers in each response: with that setting, the compiler does not fill this memory.
 
 mod load;
 mod servers;
