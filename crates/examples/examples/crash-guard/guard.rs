@@ -24,6 +24,7 @@
 //!   expired.
 //! - It does not help against many bad keys at once, a crash on a thread that `call` has not
 //!   marked, or a memory leak that other tasks tip over the limit.
+//! - It does not see a crash in a destructor that runs when a task is cancelled.
 //! - It can hold back an innocent task that computes nearly all the time, or when memory is short
 //!   overall. In trials, one of four such groups did not recover.
 //! - It identifies a key by its `Debug` text, which must be the same in each process. A key whose
@@ -61,7 +62,7 @@ pub(crate) struct CrashGuard {
 
 impl CrashGuard {
     /// Counts a death against each key that the previous process left running. Call it once, at
-    /// startup. It ignores damaged content, and fails only if it cannot write its files.
+    /// startup. It ignores damaged content, and fails only if it cannot create `running`.
     pub(crate) fn open(directory: &Path) -> io::Result<Self> {
         fs::create_dir_all(directory)?;
         let running_path = directory.join("running");
@@ -76,7 +77,9 @@ impl CrashGuard {
 
         // Empty the slots first, so that a crash between these writes cannot count a death twice.
         let running = File::create(running_path)?;
-        fs::write(deaths_path, serde_json::to_vec(&deaths)?)?;
+        if let Err(error) = write_deaths(&deaths_path, &deaths) {
+            tracing::warn!(%error, "the crash guard cannot record deaths");
+        }
         Ok(Self { running, used_slots: Mutex::default(), deaths })
     }
 
@@ -148,6 +151,13 @@ impl Drop for Slot<'_> {
 fn read_deaths(path: &Path) -> Vec<(u64, String)> {
     let json = fs::read(path).unwrap_or_default();
     serde_json::from_slice(&json).unwrap_or_default()
+}
+
+/// Replaces the file in one step, so that a full disk does not erase the earlier deaths.
+fn write_deaths(path: &Path, deaths: &[(u64, String)]) -> io::Result<()> {
+    let new_path = path.with_extension("new");
+    fs::write(&new_path, serde_json::to_vec(deaths)?)?;
+    fs::rename(new_path, path)
 }
 
 /// Returns each key once, even if it was running on several threads.

@@ -29,8 +29,13 @@ impl Pod {
 
     /// Starts the example with core dumps turned off.
     fn start(&self, fault: Option<(&str, &str)>) -> Process {
+        self.start_after("ulimit -c 0", fault)
+    }
+
+    /// Starts the example after the shell command `setup`.
+    fn start_after(&self, setup: &str, fault: Option<(&str, &str)>) -> Process {
         let mut command = Command::new("sh");
-        command.args(["-c", r#"ulimit -c 0 && exec "$0""#]).arg(example("crash-guard"));
+        command.args(["-c", &format!(r#"{setup} && exec "$0""#)]).arg(example("crash-guard"));
         command.current_dir(&self.directory).env("GUARD_DIRECTORY", self.directory.path());
         command.env("REDIS_URL", &self.redis_url).env("NO_COLOR", "1").envs(fault);
         Process::start(&mut command)
@@ -137,4 +142,18 @@ fn damaged_files_do_not_stop_a_start() {
     let worker = pod.start(None);
     wait_until_served(&worker, &ALL_TASKS);
     assert!(!worker.says(BLAME));
+}
+
+#[test]
+fn a_full_disk_neither_stops_a_start_nor_erases_a_hold() {
+    let redis = RedisServer::start();
+    let pod = Pod::new(&redis);
+    let deaths = serde_json::to_vec(&vec![(unix_time(), "3"); 20_000]).unwrap();
+    fs::write(pod.file("deaths"), &deaths).unwrap();
+
+    // This limit on the size of files leaves room for the log, but not for the deaths.
+    let worker = pod.start_after("trap '' XFSZ && ulimit -f 200", None);
+    wait_until_served(&worker, &ALL_BUT_TASK_3);
+    eventually("a task is held back", || worker.says("held back").then_some(()));
+    assert_eq!(fs::read(pod.file("deaths")).unwrap(), deaths);
 }
