@@ -4,13 +4,13 @@
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream as StdUnixStream;
-use std::os::unix::process::CommandExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Command, ExitStatus};
 
-use n_and_i::Instant;
+use n_and_i::{Instant, boot_time};
 use process_wrap::std::{CommandWrap, ResetSigmask};
-use rustix::process::Pid;
+use rustix::process::{Pid, Signal};
 use tokio::net::UnixStream;
 use tokio::net::unix::WriteHalf;
 use tokio::signal::unix::{SignalKind, signal};
@@ -64,19 +64,36 @@ pub(super) struct Notices<'a> {
     socket: WriteHalf<'a>,
     /// Used to skip duplicates.
     last_sent: Notice,
+    /// Whether a deadline of the current run had passed before the next one was reported.
+    was_overdue: bool,
 }
 
 impl<'a> Notices<'a> {
     pub(super) fn new(socket: WriteHalf<'a>) -> Self {
-        Self { socket, last_sent: (0, 0) }
+        Self { socket, last_sent: (0, 0), was_overdue: false }
     }
 
     /// Sends the notice if it has changed. If the socket is full, the next call retries.
     pub(super) fn report(&mut self, deadline: Instant, group: Option<Pid>) {
+        self.was_overdue = group.is_some() && self.is_overdue();
         let notice = (deadline.as_nanos(), Pid::as_raw(group));
         if notice != self.last_sent && self.send(&notice) {
             self.last_sent = notice;
         }
+    }
+
+    /// Returns whether the parent has killed the current run, which has ended with `status`.
+    ///
+    /// The lease cannot tell. If this process freezes just after a renewal, the parent enforces the
+    /// deadline from before that renewal, while the lease is still live.
+    pub(super) fn has_parent_killed(&self, status: ExitStatus) -> bool {
+        status.signal() == Some(Signal::KILL.as_raw()) && self.is_overdue()
+    }
+
+    fn is_overdue(&self) -> bool {
+        let (deadline, _) = self.last_sent;
+        let has_reported = deadline > 0;
+        self.was_overdue || (has_reported && boot_time().as_nanos() >= deadline)
     }
 
     /// Returns whether the message was sent.
