@@ -10,7 +10,7 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
@@ -20,6 +20,7 @@ use tower::BoxError;
 use crate::body::{Body, NextFrame};
 use crate::budget::{Budget, Reservation};
 use crate::marker::Sender;
+use crate::mutex::lock;
 
 /// Reading stops once this many bytes of one body are buffered.
 const MAX_BUFFERED: usize = 1 << 20;
@@ -149,8 +150,4 @@ impl http_body::Body for Prefetched {
         let length = unread.and_then(|unread| unread.checked_add(shared.data.len() as u64));
         length.map_or_else(SizeHint::default, SizeHint::with_exact)
     }
-}
-
-fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -6,7 +6,7 @@
 
 use std::mem::take;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use http::HeaderMap;
 use http_body::{Body as _, Frame, SizeHint};
 
 use crate::body::{Body, NextFrame};
+use crate::mutex::lock;
 
 /// A body that can be read again from its start, until more than `limit` bytes of it have been
 /// read. Dropping it frees the copy, and lets the current reader finish.
@@ -165,10 +166,6 @@ impl http_body::Body for Reader {
         });
         exact.map_or_else(SizeHint::default, SizeHint::with_exact)
     }
-}
-
-fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

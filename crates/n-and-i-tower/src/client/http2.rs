@@ -18,15 +18,16 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tower::BoxError;
 
+use super::exchange;
 use super::failure::ConnectError;
 use super::frames::Observed;
 use super::lanes::{self, Capacity, Lane, MAX_STREAMS, Reservation, Upload};
 use super::pool::{KEEPALIVE, MAX_IDLE_SWEEPS, Pool, Server};
 use super::socket::Socket;
 use super::task::AbortOnDrop;
-use super::{exchange, lock};
 use crate::body::Body;
 use crate::marker::Refusal;
+use crate::mutex::lock;
 
 /// How much of a response is buffered for a caller that does not read.
 ///

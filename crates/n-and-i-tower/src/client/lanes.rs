@@ -21,9 +21,9 @@ use std::sync::{Arc, Mutex};
 use http::{Method, Request};
 use http_body::Body as _;
 
-use super::lock;
 use super::resets::EarlyResets;
 use crate::body::Body;
+use crate::mutex::lock;
 
 /// The most streams on one connection, whatever the server allows.
 pub(super) const MAX_STREAMS: u32 = 100;

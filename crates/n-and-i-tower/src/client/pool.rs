@@ -12,7 +12,8 @@ use tokio::task::JoinHandle;
 use tower::{BoxError, ServiceExt};
 
 use super::failure::ConnectError;
-use super::{http1, http2, lock};
+use super::{http1, http2};
+use crate::mutex::lock;
 
 /// Short, because a vanished pod does not refuse connections, and a failed connect is retried
 /// anyway.

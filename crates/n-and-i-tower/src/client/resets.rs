@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
 
 use super::lanes::Lane;
-use super::lock;
+use crate::mutex::lock;
 
 /// The age at which a stream counts as accepted, and so the longest stall that is tolerated.
 const PRESUMED_ACCEPTED: Duration = Duration::from_secs(2);

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::exchange::poll_window;
 use super::lanes::{Lane, Reservation};
-use super::lock;
+use crate::mutex::lock;
 
 /// Dropping this resets the stream, unless both directions have ended.
 pub(crate) struct Tunnel {

@@ -7,13 +7,14 @@ mod relay;
 
 use std::fmt;
 use std::mem;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use async_lock::Semaphore;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Either, Shared, WeakShared, select};
 
+use crate::mutex::lock;
 use relay::{Caller, Relay};
 
 /// A request in a batch, with the channel for its response.
@@ -126,10 +127,6 @@ async fn run_in_turn<Request, Response, F: Future<Output = ()>>(
     if !requests.is_empty() {
         run(requests).await;
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl<Request, Response> fmt::Debug for Batcher<Request, Response> {

@@ -7,7 +7,9 @@
 //! cannot be part of a cycle, and touch nothing global.
 
 use std::cell::RefCell;
-use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
+use std::sync::{Mutex, MutexGuard, TryLockError};
+
+use crate::mutex::lock;
 
 /// The address of a mutex, which cannot change while a thread holds it or waits for it.
 type LockId = usize;
@@ -37,12 +39,6 @@ pub(super) fn with_lock<C, T>(mutex: &Mutex<C>, access: impl FnOnce(&mut C) -> T
     };
     let _held = Held::begin(id);
     Some(access(&mut contents))
-}
-
-/// Locks a mutex, and ignores poisoning. After one handler's panic, the state still has the writes
-/// of all others, so it must still be served and saved.
-pub(super) fn lock<C>(mutex: &Mutex<C>) -> MutexGuard<'_, C> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Waits for a mutex that is locked at present, whose id is `wanted`. Returns `None` instead if
