@@ -156,7 +156,11 @@ fn read_deaths(path: &Path) -> Vec<(u64, String)> {
 /// Replaces the file in one step, so that a full disk does not erase the earlier deaths.
 fn write_deaths(path: &Path, deaths: &[(u64, String)]) -> io::Result<()> {
     let new_path = path.with_extension("new");
-    fs::write(&new_path, serde_json::to_vec(deaths)?)?;
+    if let Err(error) = fs::write(&new_path, serde_json::to_vec(deaths)?) {
+        // Leave what space there is to the running keys.
+        _ = fs::remove_file(new_path);
+        return Err(error);
+    }
     fs::rename(new_path, path)
 }
 
