@@ -26,5 +26,6 @@ async fn connecting_with_tls_leaves_the_default_rustls_provider_to_the_applicati
     }
     assert!(CryptoProvider::get_default().is_none(), "the library installs no provider");
     // This panics if rustls has two providers.
+    #[allow(deprecated, reason = "services still call it")]
     let _ = ClientConfig::builder();
 }
