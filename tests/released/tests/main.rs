@@ -6,6 +6,7 @@ mod balancing;
 mod http;
 mod v0_1_0;
 mod v0_1_1;
+mod v0_1_10;
 mod v0_1_2;
 mod v0_1_3;
 mod v0_1_5;
