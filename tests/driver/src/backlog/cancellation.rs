@@ -113,19 +113,20 @@ fn move_forty_partitions(host: &mut Host<'_>) {
 }
 
 fn assert_removals_on_time(is_busy: fn(u32) -> bool) {
-    let mut delays = Vec::new();
-    for partition_count in [4, 64] {
+    // An overdue task goes first only within its partition. The manual's limit is one turn of each
+    // partition.
+    for (partition_count, limit) in [(4, TOLERANCE), (64, 64 * Duration::from_millis(128))] {
         // One turn for each busy task takes 38 s. Remove tasks during that first round, and after
         // it.
         for seconds in [5, 45] {
             println!("{partition_count} partitions, removal after {seconds} s");
             for place in PLACES {
-                delays
-                    .push(place.run(|host| remove_twenty(host, partition_count, seconds, is_busy)));
+                let delay =
+                    place.run(|host| remove_twenty(host, partition_count, seconds, is_busy));
+                assert!(delay <= limit, "{delay:?}");
             }
         }
     }
-    assert!(delays.iter().all(|&delay| delay <= TOLERANCE), "{delays:?}");
 }
 
 /// Runs 320 tasks for `seconds`, and removes the last twenty. Returns how late they are dropped.
@@ -200,12 +201,9 @@ impl StubbornWork {
         source: TaskSource<u32>,
     ) {
         let work = Arc::clone(self);
-        host.start(
-            host.owner(config(partition_count))
-                .run_tasks(source, move |task| {
-                    work.run(*task.key(), task.partition(), task.drain_window())
-                }),
-        );
+        host.start(host.owner(config(partition_count)).run_tasks(source, move |task| {
+            work.run(*task.key(), task.partition(), task.drain_window())
+        }));
     }
 
     fn add_next_owner(self: &Arc<Self>, host: &Host<'_>, config: Config<Partitions>) {
@@ -251,8 +249,7 @@ impl StubbornWork {
 
     fn record_drop(&self, partition: i32, delay: Duration) {
         self.drops.add(true);
-        self.overlaps
-            .add(self.taken_over.lock().unwrap().contains(&partition));
+        self.overlaps.add(self.taken_over.lock().unwrap().contains(&partition));
         let mut worst_delay = self.worst_delay.lock().unwrap();
         *worst_delay = delay.max(*worst_delay);
     }

@@ -25,24 +25,17 @@ impl Service {
         added_tasks.add(lists_failing_task);
         let added = added_tasks.clone();
         let source = numbered_tasks(move || busy_tasks + added.get());
-        let service = Self {
-            reloader: source.reloader(),
-            added_tasks,
-            starts: Counter::default(),
-        };
+        let service = Self { reloader: source.reloader(), added_tasks, starts: Counter::default() };
 
         let starts = service.starts.clone();
         let backlog = host.backlog();
-        host.start(
-            host.owner(partitions(1))
-                .run_tasks(source, async move |task| {
-                    if *task.key() < busy_tasks {
-                        return backlog.work_forever().await;
-                    }
-                    starts.add(true);
-                    Err("no connection")
-                }),
-        );
+        host.start(host.owner(partitions(1)).run_tasks(source, async move |task| {
+            if *task.key() < busy_tasks {
+                return backlog.work_forever().await;
+            }
+            starts.add(true);
+            Err("no connection")
+        }));
         service
     }
 }
@@ -57,10 +50,7 @@ fn a_new_task_starts_beside_a_backlog() {
                 service.added_tasks.add(true);
                 let reload = spawn_boxed(async move { service.reloader.reload().await });
                 host.pass(2);
-                assert!(
-                    service.starts.get() > 0,
-                    "no start beside {busy_tasks} busy tasks"
-                );
+                assert!(service.starts.get() > 0, "no start beside {busy_tasks} busy tasks");
                 assert!(reload.is_finished());
             });
         }
@@ -110,14 +100,8 @@ fn a_load_with_a_backlog_times_out() {
     for place in PLACES {
         place.run(|host| {
             let backlog = host.backlog();
-            let load = move |_| {
-                backlog
-                    .clone()
-                    .work_forever::<Result<Vec<(u32, ())>, &str>>()
-            };
-            let source = TaskSource::new(load)
-                .with_timeout(Duration::from_secs(3))
-                .unwrap();
+            let load = move |_| backlog.clone().work_forever::<Result<Vec<(u32, ())>, &str>>();
+            let source = TaskSource::new(load).with_timeout(Duration::from_secs(3)).unwrap();
             let peers = host.owner(partitions(1));
             let handle = peers.handle();
             host.start(peers.run_tasks(source, |_| pending::<Done>()));

@@ -44,11 +44,7 @@ fn the_control_with_one_spawn_for_each_task_gets_even_shares() {
 #[test]
 #[ignore = "millions of jobs, and a thousand open sockets"]
 fn a_thousand_backlogs_get_even_shares() {
-    for consumer in [
-        Consumer::SpawnEach,
-        Consumer::RunEach,
-        Consumer::RunTasks { partitions: 4 },
-    ] {
+    for consumer in [Consumer::SpawnEach, Consumer::RunEach, Consumer::RunTasks { partitions: 4 }] {
         assert_even_everywhere(consumer, 1_000);
     }
 }
@@ -61,9 +57,7 @@ async fn backlogs_get_even_shares_on_a_runtime_with_several_threads() {
     let mut cases = Vec::new();
     for consumer in [Consumer::RunEach, Consumer::RunTasks { partitions: 1 }] {
         for is_spawned in [false, true] {
-            let peers = TestRegistry::new()
-                .discover(partitions(consumer.partitions(12)))
-                .unwrap();
+            let peers = TestRegistry::new().discover(partitions(consumer.partitions(12))).unwrap();
             cases.push((consumer, is_spawned, peers));
         }
     }
@@ -92,11 +86,7 @@ async fn backlogs_get_even_shares_on_a_runtime_with_several_threads() {
 
 fn assert_even_everywhere(consumer: Consumer, tasks: u16) {
     // The control has no loop, so its place makes no difference.
-    let places = if let Consumer::SpawnEach = consumer {
-        &PLACES[..1]
-    } else {
-        &PLACES
-    };
+    let places = if let Consumer::SpawnEach = consumer { &PLACES[..1] } else { &PLACES };
     for transport in [Transport::Channel, Transport::Socket] {
         println!("{consumer:?} with {tasks} tasks, each on a {transport:?}");
         for place in places {
@@ -140,9 +130,7 @@ impl Consumer {
                 .boxed(),
             Self::RunTasks { .. } => {
                 let source = numbered_tasks(move || tasks.into());
-                peers
-                    .run_tasks(source, move |task| race.catch_up(*task.key() as usize))
-                    .boxed()
+                peers.run_tasks(source, move |task| race.catch_up(*task.key() as usize)).boxed()
             }
             Self::SpawnEach => {
                 for task in 0..tasks {
@@ -164,11 +152,7 @@ struct Race {
 impl Race {
     fn new(transport: Transport, tasks: u16) -> Arc<Self> {
         Arc::new(Self {
-            inputs: transport
-                .filled_inputs(tasks)
-                .into_iter()
-                .map(Mutex::new)
-                .collect(),
+            inputs: transport.filled_inputs(tasks).into_iter().map(Mutex::new).collect(),
             jobs: (0..tasks).map(|_| Counter::default()).collect(),
             finish: SetOnce::new(),
         })
@@ -205,9 +189,7 @@ impl Transport {
             Self::Channel => (0..count).map(|_| Input::filled_channel()).collect(),
             Self::Socket => {
                 let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-                (0..count)
-                    .map(|_| Input::filled_socket(&listener))
-                    .collect()
+                (0..count).map(|_| Input::filled_socket(&listener)).collect()
             }
         }
     }
