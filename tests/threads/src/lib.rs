@@ -13,4 +13,5 @@ mod scenarios {
     mod permits;
     mod shards;
     mod tasks;
+    mod wakers;
 }
