@@ -18,8 +18,9 @@ pub(super) fn pause(
     let mut is_over = false;
     let mut has_yielded = false;
     poll_fn(move |cx| {
+        // Most pauses end by their timer, and then need no check of the lease.
         is_over =
-            is_over || ended.as_mut().poll(cx).is_ready() || sleep.as_mut().poll(cx).is_ready();
+            is_over || sleep.as_mut().poll(cx).is_ready() || ended.as_mut().poll(cx).is_ready();
         if is_over {
             if has_yielded {
                 return Poll::Ready(());
