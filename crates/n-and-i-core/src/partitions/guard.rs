@@ -178,6 +178,12 @@ impl Guard {
     /// Creates the guard of a worker whose new group has these `terms`. They must be those of the
     /// worker's machine, with 0 partitions for pairs. A lease request on other terms
     /// [fails](Blocked::OtherTerms).
+    ///
+    /// The guard joins the old registry as `worker`, an id that no earlier guard may have used.
+    /// With partitions, pass the worker's own id. **With pairs, pass a fresh random id**, because a
+    /// successor inherits its predecessor's id in a [hand-off](crate::Machine::handle_hand_off).
+    /// Each guard numbers its requests from the start, so the old registry would refuse them as
+    /// stale, and the successor could not work for as long as its predecessor had run.
     pub fn new(worker: WorkerId, terms: Terms, now: Instant) -> Self {
         Self {
             terms,
