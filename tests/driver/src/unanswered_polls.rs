@@ -1,0 +1,97 @@
+//! With pairs, a standby or a refused worker polls instead of registering. An outage still shows in
+//! its log and its status.
+
+use std::future::pending;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use n_and_i::{
+    Config, Group, HandOff, HandOffReply, Handle, Registered, RegistrationError, Registry, Request,
+    WorkerId,
+};
+use n_and_i_test_support::paused::{join, pass};
+use n_and_i_test_support::{Link, Log, Server};
+
+#[derive(Clone, Copy)]
+enum Outage {
+    Silence,
+    ClientTimeout,
+}
+
+/// A link on which only polls fail, so that no registration can report the outage.
+#[derive(Clone)]
+struct PollLink {
+    link: Link,
+    outage: Arc<Mutex<Option<Outage>>>,
+}
+
+impl Registry for PollLink {
+    fn kind(&self) -> &'static str {
+        "failing polls"
+    }
+
+    async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
+        self.link.register(request).await
+    }
+
+    async fn hand_off(
+        &self,
+        group: &Group,
+        worker: WorkerId,
+        message: HandOff,
+    ) -> Result<HandOffReply, RegistrationError> {
+        let outage = *self.outage.lock().unwrap();
+        match outage {
+            None => self.link.hand_off(group, worker, message).await,
+            Some(Outage::Silence) => pending().await,
+            Some(Outage::ClientTimeout) => Err(RegistrationError::Unknown("timed out".into())),
+        }
+    }
+}
+
+fn start(link: &PollLink, interval_seconds: u64) -> Handle {
+    let config = Config::new("feeds", Duration::from_secs(interval_seconds)).unwrap();
+    let mut peers = join(link.clone(), config.with_standby(Duration::from_secs(3_600)));
+    let handle = peers.handle();
+    tokio::spawn(async move { while peers.next().await.is_some() {} });
+    handle
+}
+
+/// Starts a worker beside a group with an interval of 5 s, and lets its polls fail in both ways.
+async fn assert_outages_show(interval_seconds: u64) {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let link = PollLink { link: Server::new().link(), outage: Arc::default() };
+    link.link.enable_hand_offs();
+    start(&link, 5);
+    pass(60.0).await;
+    let worker = start(&link, interval_seconds);
+    pass(60.0).await;
+    let last_error = || worker.last_error().map(|error| error.to_string());
+    let usual_error = last_error();
+
+    for (outage, cause) in [(Outage::Silence, "no answer"), (Outage::ClientTimeout, "timed out")] {
+        let earlier_events = log.events().len();
+        *link.outage.lock().unwrap() = Some(outage);
+        pass(120.0).await;
+        assert!(last_error().is_some_and(|error| error.contains(cause)), "{:?}", last_error());
+        let events = log.events().split_off(earlier_events);
+        let failures = events.iter().filter(|event| event.message == "registration failed");
+        let attempts: Vec<_> = failures.map(|event| event.fields["attempt"].as_str()).collect();
+        assert!(attempts.starts_with(&["1", "2", "4", "8"]), "{attempts:?}");
+
+        *link.outage.lock().unwrap() = None;
+        pass(10.0).await;
+        assert_eq!(last_error(), usual_error);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_reports_unanswered_polls_until_one_succeeds() {
+    assert_outages_show(5).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_worker_reports_unanswered_polls_and_then_its_refusal_again() {
+    assert_outages_show(6).await;
+}
