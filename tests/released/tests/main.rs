@@ -4,6 +4,7 @@
 
 mod balancing;
 mod http;
+mod moved_pairs;
 mod v0_1_0;
 mod v0_1_1;
 mod v0_1_10;
