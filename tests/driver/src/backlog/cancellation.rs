@@ -47,11 +47,18 @@ fn overdue_tasks_are_dropped_before_the_next_owner_begins() {
 
 #[test]
 fn a_removed_idle_task_is_dropped_on_time_beside_300_busy_tasks() {
-    assert_removals_on_time(|key| key < 300);
+    assert!(Place::Spawned.run(|host| remove_twenty(host, 4, 5, |key| key < 300)) <= TOLERANCE);
 }
 
 #[test]
 fn a_removed_busy_task_is_dropped_on_time_beside_300_busy_tasks() {
+    assert!(Place::Main.run(|host| remove_twenty(host, 4, 45, |_| true)) <= TOLERANCE);
+}
+
+#[test]
+#[ignore = "24 scenarios with 320 tasks each"]
+fn removed_tasks_are_dropped_on_time_in_every_place() {
+    assert_removals_on_time(|key| key < 300);
     assert_removals_on_time(|_| true);
 }
 

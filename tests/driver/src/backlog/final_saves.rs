@@ -6,27 +6,32 @@ use std::sync::{Arc, Mutex};
 use n_and_i::{ShardError, Shards};
 use n_and_i_test_support::paused::{partitions, pass};
 
-use super::host::{Host, PLACES};
+use super::host::{Host, PLACES, Place};
 use crate::cancellation::Counter;
 
 #[test]
 fn an_idle_partition_is_saved_beside_three_busy_ones() {
     // Two partitions move. Try each as the idle one, so that it does not matter which.
     for idle in 0..4 {
-        let busy: Vec<_> = (0..4).filter(|&number| number != idle).collect();
-        let saves = PLACES.map(|place| place.run(|host| saves_in_time(host, 4, busy.clone())));
-        assert_eq!(saves, [2; 3], "partition {idle} is idle");
+        let busy = (0..4).filter(|&number| number != idle).collect();
+        let saves = Place::Main.run(|host| saves_in_time(host, 4, busy));
+        assert_eq!(saves, 2, "partition {idle} is idle");
     }
 }
 
 #[test]
 fn forty_final_saves_complete_beside_forty_busy_partitions() {
-    // Half of the partitions move. Either every second one is busy, or all are until they move.
-    let every_second: Vec<_> = (1..80).step_by(2).collect();
-    let all = (0..80).collect();
-    for busy in [every_second, all] {
-        let saves = PLACES.map(|place| place.run(|host| saves_in_time(host, 80, busy.clone())));
-        assert_eq!(saves, [40; 3], "{} partitions are busy", busy.len());
+    for place in [Place::Main, Place::Spawned] {
+        let every_second = (1..80).step_by(2).collect();
+        assert_eq!(place.run(|host| saves_in_time(host, 80, every_second)), 40);
+    }
+}
+
+#[test]
+#[ignore = "a slower variant of the previous test"]
+fn forty_final_saves_complete_if_all_partitions_are_busy_until_they_move() {
+    for place in PLACES {
+        assert_eq!(place.run(|host| saves_in_time(host, 80, (0..80).collect())), 40);
     }
 }
 

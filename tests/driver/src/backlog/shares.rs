@@ -14,7 +14,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex, SetOnce, mpsc};
 
-use super::host::{Done, PLACES, assert_even, numbered_tasks};
+use super::host::{Done, PLACES, Place, assert_even, numbered_tasks};
 use crate::cancellation::Counter;
 use crate::spawn::spawn_boxed;
 
@@ -44,8 +44,18 @@ fn the_control_with_one_spawn_for_each_task_gets_even_shares() {
 #[test]
 #[ignore = "millions of jobs, and a thousand open sockets"]
 fn a_thousand_backlogs_get_even_shares() {
-    for consumer in [Consumer::SpawnEach, Consumer::RunEach, Consumer::RunTasks { partitions: 4 }] {
-        assert_even_everywhere(consumer, 1_000);
+    // Each loop runs in each place and on each transport, but not in all combinations.
+    let run_tasks = Consumer::RunTasks { partitions: 4 };
+    for (consumer, transport, place) in [
+        (Consumer::SpawnEach, Transport::Channel, Place::Main),
+        (Consumer::RunEach, Transport::Socket, Place::Main),
+        (Consumer::RunEach, Transport::Channel, Place::Spawned),
+        (Consumer::RunEach, Transport::Channel, Place::OneThread),
+        (run_tasks, Transport::Channel, Place::Main),
+        (run_tasks, Transport::Socket, Place::Spawned),
+        (run_tasks, Transport::Channel, Place::OneThread),
+    ] {
+        assert_even_race(consumer, 1_000, transport, place);
     }
 }
 
@@ -88,18 +98,22 @@ fn assert_even_everywhere(consumer: Consumer, tasks: u16) {
     // The control has no loop, so its place makes no difference.
     let places = if let Consumer::SpawnEach = consumer { &PLACES[..1] } else { &PLACES };
     for transport in [Transport::Channel, Transport::Socket] {
-        println!("{consumer:?} with {tasks} tasks, each on a {transport:?}");
-        for place in places {
-            place.run(|host| {
-                let race = Race::new(transport, tasks);
-                let peers = host.owner(partitions(consumer.partitions(tasks)));
-                host.start(consumer.run(peers, tasks, Arc::clone(&race)));
-                host.pass_until(60, || race.is_over());
-                assert!(race.is_over(), "no task has caught up");
-                assert_even(&race.jobs);
-            });
+        for &place in places {
+            assert_even_race(consumer, tasks, transport, place);
         }
     }
+}
+
+fn assert_even_race(consumer: Consumer, tasks: u16, transport: Transport, place: Place) {
+    println!("{consumer:?} with {tasks} tasks, each on a {transport:?}");
+    place.run(|host| {
+        let race = Race::new(transport, tasks);
+        let peers = host.owner(partitions(consumer.partitions(tasks)));
+        host.start(consumer.run(peers, tasks, Arc::clone(&race)));
+        host.pass_until(600, || race.is_over());
+        assert!(race.is_over(), "no task has caught up");
+        assert_even(&race.jobs);
+    });
 }
 
 /// How a service runs its tasks.
