@@ -35,6 +35,12 @@ fn partitions_finish_their_saves_beside_backlogs_that_ignore_the_revocation() {
 }
 
 #[test]
+#[ignore = "100,000 writes"]
+fn partitions_finish_saves_that_spend_several_budgets() {
+    move_partitions(400, Neighbour::RoundTrips, FinalSave::Flush).assert_all_saved();
+}
+
+#[test]
 fn an_overdue_save_is_dropped_before_the_next_owner_begins() {
     let outcome = move_partitions(80, Neighbour::Backlog, FinalSave::RoundTrips(u32::MAX));
     assert_eq!(outcome, Outcome { completed_saves: 0, ended_saves: 20, overlaps: 0 });
@@ -110,6 +116,8 @@ enum FinalSave {
     RoundTrips(u32),
     /// Wakes itself before each of five round trips, as `buffered` does.
     WakesItself,
+    /// Makes a thousand writes that never have to wait.
+    Flush,
 }
 
 impl FinalSave {
@@ -118,6 +126,11 @@ impl FinalSave {
             Self::RoundTrips(count) => {
                 for _ in 0..count {
                     pass(0.001).await;
+                }
+            }
+            Self::Flush => {
+                for _ in 0..1_000 {
+                    consume_budget().await;
                 }
             }
             Self::WakesItself => {

@@ -18,7 +18,7 @@ const REPLACEMENTS: usize = 20;
 
 #[derive(Clone, Copy, Debug)]
 enum Style {
-    /// The README's loop, which awaits its jobs.
+    /// The loop over `next` in the guide to pairs, which awaits its jobs.
     Inline,
     Spawn,
     Watch,
