@@ -10,6 +10,7 @@ mod layouts;
 mod links;
 mod manifests;
 mod monitoring;
+mod next_loop;
 mod pool;
 mod programs;
 mod shell;
