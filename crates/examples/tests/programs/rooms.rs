@@ -5,7 +5,8 @@ mod connecting;
 mod outages;
 mod writers;
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write as _};
+use std::net::TcpStream;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -182,6 +183,25 @@ fn a_room_streams_until_its_owner_stops() {
     all_get(Some("two"));
     service.replicas.iter().for_each(|replica| replica.process.signal(Signal::TERM));
     all_get(None);
+}
+
+#[test]
+#[ignore = "long run in real time"]
+fn a_stream_resumes_after_its_last_event_id_on_any_replica() {
+    let service = Service::start("rooms", 2, LONG_INTERVAL);
+    for text in ["one", "two", "three"] {
+        let reply = http::call(&service.replicas[0].address, "POST", "/rooms/7", text).unwrap();
+        assert_eq!(reply.status, 200);
+    }
+    for replica in &service.replicas {
+        let mut stream = TcpStream::connect(&replica.address).unwrap();
+        stream.set_read_timeout(Some(60 * SECOND)).unwrap();
+        let request = "GET /rooms/7/events HTTP/1.0\r\nhost: rooms\r\nLast-Event-ID: 2\r\n\r\n";
+        stream.write_all(request.as_bytes()).unwrap();
+        let lines = BufReader::new(stream).lines().map(Result::unwrap);
+        let body = lines.skip_while(|line| !line.is_empty()).skip(1);
+        assert_eq!(body.take(2).collect::<Vec<_>>(), ["id: 3", "data: three"]);
+    }
 }
 
 #[test]
