@@ -95,3 +95,15 @@ async fn a_standby_reports_unanswered_polls_until_one_succeeds() {
 async fn a_refused_worker_reports_unanswered_polls_and_then_its_refusal_again() {
     assert_outages_show(6).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_first_connection_is_reported_only_after_the_default_standby_period() {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let outage = Arc::new(Mutex::new(Some(Outage::Silence)));
+    start(&PollLink { link: Server::new().link(), outage }, 5);
+    pass(8.0).await;
+    assert_eq!(log.count("registration failed"), 0);
+    pass(2.0).await;
+    assert_eq!(log.count("registration failed"), 1);
+}
