@@ -1,0 +1,57 @@
+//! Makes a history with pairs follow from its seed.
+//!
+//! A worker with pairs draws its id from the operating system. If several such workers leave at
+//! once, the order of their ids decides which successor gets which place.
+
+use std::sync::OnceLock;
+
+use n_and_i::{
+    Group, HandOff, HandOffReply, Left, Registered, RegistrationError, Registry, Request, WorkerId,
+};
+use n_and_i_test_support::paused::worker_id;
+
+/// The registry of one worker with pairs, which replaces that worker's random id.
+pub(super) struct SeededPairs<R> {
+    registry: R,
+    random_id: OnceLock<WorkerId>,
+    seeded_id: WorkerId,
+}
+
+impl<R> SeededPairs<R> {
+    pub(super) fn new(registry: R) -> Self {
+        Self { registry, random_id: OnceLock::new(), seeded_id: worker_id() }
+    }
+
+    /// The first request has the worker's own id. Any other is inherited, and so already seeded.
+    fn replace(&self, id: WorkerId) -> WorkerId {
+        if id == *self.random_id.get_or_init(|| id) { self.seeded_id } else { id }
+    }
+}
+
+impl<R: Registry> Registry for SeededPairs<R> {
+    fn kind(&self) -> &'static str {
+        self.registry.kind()
+    }
+
+    fn recognizes_repeats(&self) -> bool {
+        self.registry.recognizes_repeats()
+    }
+
+    async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
+        let worker = self.replace(request.worker());
+        self.registry.register(request.with_worker(worker)).await
+    }
+
+    async fn hand_off(
+        &self,
+        group: &Group,
+        worker: WorkerId,
+        message: HandOff,
+    ) -> Result<HandOffReply, RegistrationError> {
+        self.registry.hand_off(group, self.replace(worker), message).await
+    }
+
+    async fn release(&self, group: &Group, worker: WorkerId, left: Left) {
+        self.registry.release(group, self.replace(worker), left).await;
+    }
+}
