@@ -41,6 +41,12 @@ fn partitions_finish_saves_that_spend_several_budgets() {
 }
 
 #[test]
+#[ignore = "a variant of the previous test"]
+fn a_large_save_finishes_although_no_other_future_is_parked() {
+    move_partitions(400, Neighbour::RoundTrips, FinalSave::RareFlush).assert_all_saved();
+}
+
+#[test]
 fn an_overdue_save_is_dropped_before_the_next_owner_begins() {
     let outcome = move_partitions(80, Neighbour::Backlog, FinalSave::RoundTrips(u32::MAX));
     assert_eq!(outcome, Outcome { completed_saves: 0, ended_saves: 20, overlaps: 0 });
@@ -118,21 +124,21 @@ enum FinalSave {
     WakesItself,
     /// Makes a thousand writes that never have to wait.
     Flush,
+    /// Makes 15,000 such writes for every hundredth future, and none for the others.
+    RareFlush,
 }
 
 impl FinalSave {
-    async fn run(self) {
+    async fn run(self, number: u32, backlog: &Backlog) {
         match self {
             Self::RoundTrips(count) => {
                 for _ in 0..count {
                     pass(0.001).await;
                 }
             }
-            Self::Flush => {
-                for _ in 0..1_000 {
-                    consume_budget().await;
-                }
-            }
+            Self::Flush => flush(1_000, backlog).await,
+            Self::RareFlush if number.is_multiple_of(100) => flush(15_000, backlog).await,
+            Self::RareFlush => {}
             Self::WakesItself => {
                 let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
                 for _ in 0..5 {
@@ -140,6 +146,16 @@ impl FinalSave {
                     pass(0.001).await;
                 }
             }
+        }
+    }
+}
+
+async fn flush(writes: u32, backlog: &Backlog) {
+    for write in 0..writes {
+        consume_budget().await;
+        // The host takes a turn without any cost for idleness, and lets much more time pass.
+        if write.is_multiple_of(100) {
+            backlog.compute(1);
         }
     }
 }
@@ -181,7 +197,7 @@ impl Service {
             self.overlaps.add(self.taken_over.lock().unwrap().contains(&partition));
         }
         ended.await;
-        self.save.run().await;
+        self.save.run(number, &self.backlog).await;
         self.completed_saves.add(true);
         Ok(())
     }
