@@ -30,7 +30,9 @@ const LAST: &str =
     "is the last worker in service, so draining it stops all work. Use --force to do that";
 const NO_ROOM: &str = "is needed, because the other workers' limits leave no room for all partitions. Start another \
                        worker first, or use --force";
-const IGNORED: &str = "renews its lease but ignores the command, as workers of an early 0.1.0 do (see docs/operations/upgrading.md). Stop or upgrade it instead";
+const IGNORED: &str = "renews its lease but ignores the command. If the group has moved, \
+    run the command at its new location. If the worker runs an early 0.1.0, stop or upgrade it \
+    instead. See docs/operations/upgrading.md for both";
 const PENDING: &str = "has not obeyed yet";
 const GONE: &str = "has left the group or was evicted before it obeyed";
 const OVERRIDDEN: &str = "has since received the opposite command";

@@ -149,3 +149,18 @@ fn after_data_loss_a_drain_is_sent_again() {
     expect_exit(drain, SUCCESS, "is drained");
     expect_exit(start(&store.url(), "resume", &["b"]), SUCCESS, "is in service");
 }
+
+#[test]
+#[ignore = "long run in real time"]
+fn a_drain_at_the_old_location_of_a_move_names_the_move_as_a_cause() {
+    let servers = [RedisServer::start(), RedisServer::start()];
+    let [old, new] = servers.each_ref().map(RedisServer::url);
+    let options = ["--interval=3s", "--partitions=4", "--moved-from", &old, "--", "sleep", "600"];
+    let _worker = start(&new, "exec", &options);
+    let id = eventually("the worker guards the old location", || {
+        let (_, output) = finish(start(&old, "drain", &["unknown"]));
+        let (_, workers) = output.split_once("one of these:")?;
+        workers.split_whitespace().next().map(str::to_owned)
+    });
+    expect_exit(start(&old, "drain", &[&id, "--force"]), FAILURE, "If the group has moved");
+}

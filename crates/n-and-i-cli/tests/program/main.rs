@@ -18,6 +18,8 @@ mod drain;
 #[cfg(unix)]
 mod exec;
 #[cfg(unix)]
+mod help;
+#[cfg(unix)]
 mod inspect;
 #[cfg(unix)]
 mod log;
