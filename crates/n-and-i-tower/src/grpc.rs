@@ -9,7 +9,7 @@ pub(crate) mod timeout;
 
 use std::fmt::Write;
 
-use http::header::CONTENT_TYPE;
+use http::header::{ACCEPT_ENCODING, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use n_and_i::LookupError;
 
@@ -35,6 +35,14 @@ pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     let Some(content_type) = headers.get(CONTENT_TYPE) else { return false };
     let suffix = content_type.as_bytes().strip_prefix(MEDIA_TYPE.as_bytes());
     matches!(suffix, Some([] | [b'+' | b';', ..]))
+}
+
+/// Returns whether tonic-web has made this gRPC request from a gRPC-Web one.
+///
+/// tonic-web sets no extension, but it always overwrites `Accept-Encoding` with this value.
+pub(crate) fn is_from_tonic_web(headers: &HeaderMap) -> bool {
+    is_grpc(headers)
+        && headers.get(ACCEPT_ENCODING).is_some_and(|codings| codings == "identity,deflate,gzip")
 }
 
 /// Returns whether this is the line of text with which older versions time a call out.

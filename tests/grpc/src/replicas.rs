@@ -14,8 +14,17 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
+use tonic_web::GrpcWebLayer;
 
 use crate::service::Rooms;
+
+/// Where a server has tonic-web, as seen from the forwarding layer.
+#[derive(Clone, Copy)]
+pub(crate) enum TonicWeb {
+    Absent,
+    Outside,
+    Inside,
+}
 
 pub(crate) struct Replica {
     /// The address for clients. Other replicas connect through the `link`.
@@ -28,7 +37,11 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    async fn start(registry: &TestRegistry, configure: fn(ForwardLayer) -> ForwardLayer) -> Self {
+    async fn start(
+        registry: &TestRegistry,
+        web: TonicWeb,
+        configure: fn(ForwardLayer) -> ForwardLayer,
+    ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let link = Link::to(address.clone()).await;
@@ -44,17 +57,38 @@ impl Replica {
             shards.serve(&partition, (), async |_| Ok::<_, tower::BoxError>(())).await
         }));
         let rooms = Rooms::default();
-        let server = Server::builder().layer(layer).add_service(rooms.clone());
-        tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
+        let server = Server::builder().accept_http1(true);
+        let incoming = TcpIncoming::from(listener);
+        match web {
+            TonicWeb::Absent => {
+                let mut server = server.accept_http1(false).layer(layer);
+                tokio::spawn(server.add_service(rooms.clone()).serve_with_incoming(incoming));
+            }
+            TonicWeb::Outside => {
+                let mut server = server.layer(GrpcWebLayer::new()).layer(layer);
+                tokio::spawn(server.add_service(rooms.clone()).serve_with_incoming(incoming));
+            }
+            TonicWeb::Inside => {
+                let mut server = server.layer(layer).layer(GrpcWebLayer::new());
+                tokio::spawn(server.add_service(rooms.clone()).serve_with_incoming(incoming));
+            }
+        }
         Self { address, worker, link, may_serve, rooms }
     }
 
     /// Returns the owner, and a drained replica that forwards to it.
     pub(crate) async fn pair(configure: fn(ForwardLayer) -> ForwardLayer) -> (Self, Self) {
+        Self::pair_with(TonicWeb::Absent, configure).await
+    }
+
+    pub(crate) async fn pair_with(
+        web: TonicWeb,
+        configure: fn(ForwardLayer) -> ForwardLayer,
+    ) -> (Self, Self) {
         let registry = TestRegistry::new();
-        let owner = Self::start(&registry, configure).await;
+        let owner = Self::start(&registry, web, configure).await;
         owner.until_owner().await;
-        let front = Self::start(&registry, configure).await;
+        let front = Self::start(&registry, web, configure).await;
         front.worker.force_drain().unwrap();
         (owner, front)
     }

@@ -98,6 +98,7 @@ async fn handle(
         "Echo" => return Ok(Response::new(messages.boxed())),
         "Join" => messages.try_collect().await?,
         "Timeout" => metadata.get("grpc-timeout").unwrap().to_str().unwrap().to_owned(),
+        "Host" => metadata.get("host").unwrap().to_str().unwrap().to_owned(),
         "Hang" => {
             let _: String = messages.try_collect().await?;
             pending().await
