@@ -2,6 +2,7 @@
 //! messages.
 
 mod connecting;
+mod latency;
 mod outages;
 mod writers;
 
