@@ -99,6 +99,9 @@ async fn handle(
         "Join" => messages.try_collect().await?,
         "Timeout" => metadata.get("grpc-timeout").unwrap().to_str().unwrap().to_owned(),
         "Host" => metadata.get("host").unwrap().to_str().unwrap().to_owned(),
+        "Length" => {
+            metadata.get("content-length").map_or("", |length| length.to_str().unwrap()).to_owned()
+        }
         "Hang" => {
             let _: String = messages.try_collect().await?;
             pending().await

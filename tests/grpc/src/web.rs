@@ -12,6 +12,7 @@ use n_and_i_tower::{Body, ForwardLayer};
 
 use crate::clock::PacedClock;
 use crate::replicas::{Replica, TonicWeb};
+use crate::service::Chat;
 
 const BINARY: &str = "application/grpc-web";
 const BASE64: &str = "application/grpc-web-text";
@@ -48,6 +49,8 @@ async fn call(
     }
     let request = Request::post(format!("http://{}/test.Rooms/{method}", replica.address))
         .header("content-type", content_type)
+        .header("accept-encoding", "gzip, deflate, br, zstd")
+        .header("connection", "keep-alive")
         .body(Body::new(Full::from(body)))
         .unwrap();
     let response = client(version).request(request).await.unwrap();
@@ -87,7 +90,9 @@ async fn http2_calls_are_forwarded_with_tonic_web_outside() {
 #[tokio::test(start_paused = true)]
 async fn a_custom_client_forwards_calls_with_tonic_web_outside() {
     let configure = |layer: ForwardLayer| layer.with_client(client(Version::HTTP_2));
-    assert_forwarded(TonicWeb::Outside, Version::HTTP_2, configure).await;
+    for version in [Version::HTTP_11, Version::HTTP_2] {
+        assert_forwarded(TonicWeb::Outside, version, configure).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -106,4 +111,35 @@ async fn an_http1_call_keeps_its_host_when_it_is_forwarded_by_http2() {
     let _clock = PacedClock::start();
     let answer = call(&front, "Host", Version::HTTP_11, BINARY, "").await;
     assert_eq!(answer, successful_answer(&front.address));
+}
+
+/// With a length, calls share a connection, and the owner reads a body before it takes the guard.
+#[tokio::test(start_paused = true)]
+async fn a_small_call_is_forwarded_with_its_decoded_length() {
+    let (_owner, front) = Replica::pair_with(TonicWeb::Outside, identity).await;
+    let _clock = PacedClock::start();
+    let length = frame(MESSAGE, "hello").len().to_string();
+    for content_type in [BINARY, BASE64] {
+        let answer = call(&front, "Length", Version::HTTP_2, content_type, "hello").await;
+        assert_eq!(answer, successful_answer(&length));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_http1_call_with_a_huge_head_cuts_no_stream() {
+    let (_owner, front) = Replica::pair_with(TonicWeb::Outside, identity).await;
+    let _clock = PacedClock::start();
+    let mut chat = Chat::open(&front.address).await;
+    let padding = "a".repeat(60_000);
+    for (query, cookie_length) in [("", 100_000), (padding.as_str(), 10_000)] {
+        // Without a body, the call would share the connection of the chat.
+        let request = Request::post(format!("http://{}/test.Rooms/Join?{query}", front.address))
+            .header("content-type", BINARY)
+            .header("cookie", "a".repeat(cookie_length))
+            .body(Body::default())
+            .unwrap();
+        let response = client(Version::HTTP_11).request(request).await.unwrap();
+        chat.assert_works().await;
+        assert!(response.status().is_client_error(), "{response:?}");
+    }
 }
