@@ -7,10 +7,11 @@ use n_and_i_test_support::{Link, Server};
 use n_and_i_tokio::{DrainError, Handle, WorkerState};
 
 use crate::fleet::{Fleet, read_view};
+use crate::sweep::sample;
 
 #[tokio::test(start_paused = true)]
 async fn a_drain_moves_only_the_drained_workers_partitions_and_resume_rebalances() {
-    for config in [partitions(12), partitions(12).with_load_balancing()] {
+    for config in sample([partitions(12), partitions(12).with_load_balancing()], 2) {
         let fleet = Fleet::of_three(Server::new().link().with_views(), config).await;
         let worker = &fleet.workers[0];
         worker.drain().unwrap();

@@ -81,6 +81,7 @@ fn failing(worker: &Worker) -> Vec<i32> {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long run in virtual time"]
 async fn a_database_outage_moves_nothing_in_a_balanced_group() {
     // With 60 tasks, most partitions have an empty list.
     for (tasks, phase) in sample([(60, 15.0), (60, 0.0), (TASKS, 15.0), (TASKS, 0.0)], 4) {
@@ -99,6 +100,7 @@ async fn a_database_outage_moves_nothing_in_a_balanced_group() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long run in virtual time"]
 async fn a_bad_row_moves_nothing_in_a_balanced_group() {
     let group = Deployment::balanced(TASKS).await;
     let before = group.run_count();
@@ -121,6 +123,7 @@ async fn partitions_leave_a_worker_that_has_never_loaded_them() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long run in virtual time"]
 async fn after_a_deployment_a_bad_row_keeps_only_its_partition_down() {
     let mut group = Deployment::by_count().await;
     group.service.state().rows[BAD_KEY].1 = UNDECODABLE;

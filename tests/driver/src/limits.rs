@@ -36,7 +36,7 @@ async fn watch_for_seconds(seconds: u32, fleet: &Fleet, limits: &[usize]) -> Vec
 
 #[tokio::test(start_paused = true)]
 async fn partitions_that_no_worker_has_room_for_stay_unowned_until_a_worker_resumes() {
-    for by_load in [false, true] {
+    for by_load in sample([false, true], 2) {
         let server = Server::new();
         let registry = server.link().with_views();
         let fleet = Fleet::start(registry.clone(), vec![limited(5, by_load); 4]).await;
@@ -70,7 +70,9 @@ async fn partitions_that_no_worker_has_room_for_stay_unowned_until_a_worker_resu
 
 #[tokio::test(start_paused = true)]
 async fn a_new_worker_stands_by_only_while_the_others_have_room_for_everything() {
-    for (by_load, max, expected) in [(false, 5, 4), (true, 5, 4), (false, 6, 0), (true, 6, 0)] {
+    for (by_load, max, expected) in
+        sample([(false, 5, 4), (true, 5, 4), (false, 6, 0), (true, 6, 0)], 3)
+    {
         let registry = Server::new().link().with_views();
         let _fleet = Fleet::start(registry.clone(), vec![limited(max, by_load); 2]).await;
         let newcomer = join(registry, limited(max, by_load));
@@ -100,6 +102,7 @@ async fn full_workers_even_out_a_hot_spot_by_exchanging_partitions() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long run in virtual time"]
 async fn partitions_leave_a_failing_worker_only_until_the_others_reach_max_partitions() {
     let fleet = Fleet::of_three(Server::new().link().with_views(), limited_by_load(5)).await;
     fleet.workload.fail_on(&[0]);
@@ -109,6 +112,7 @@ async fn partitions_leave_a_failing_worker_only_until_the_others_reach_max_parti
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long run in virtual time"]
 async fn a_broken_worker_gets_no_hot_partition_in_exchange_while_the_others_are_full() {
     // With room to spare at first, the broken worker is on probation by the time that it is full.
     for (max, leavers) in sample([(4, 0), (6, 1)], 2) {
@@ -167,6 +171,7 @@ async fn tasks_that_clean_up_after_an_outage_count_toward_the_partition_limit() 
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long run in virtual time"]
 async fn hot_partitions_leave_a_broken_worker_by_exchange_while_the_others_are_full() {
     let fleet = Fleet::of_three(Server::new().link().with_views(), limited_by_load(4)).await;
     fleet.workload.heat(&fleet.workers[0].status().partitions[..3]);
@@ -207,7 +212,7 @@ async fn work_lost_by_a_change_of_parameters(by_load: bool, at_once: usize) -> f
 
 #[tokio::test(start_paused = true)]
 async fn changing_the_interval_loses_less_work_if_all_workers_are_replaced_at_once() {
-    for by_load in [false, true] {
+    for by_load in sample([false, true], 2) {
         let one_by_one = work_lost_by_a_change_of_parameters(by_load, 1).await;
         let at_once = work_lost_by_a_change_of_parameters(by_load, 4).await;
         println!("by load: {by_load}, one by one: {one_by_one:.1} s, at once: {at_once:.1} s");

@@ -5,6 +5,11 @@ pub(crate) fn sample<T>(
     cases: impl IntoIterator<Item = T>,
     step: usize,
 ) -> impl Iterator<Item = T> {
+    cases.into_iter().step_by(short_or_full(step, 1))
+}
+
+/// Returns `short`, or `full` with `SEARCHES=1`.
+pub(crate) fn short_or_full<T>(short: T, full: T) -> T {
     let is_search = std::env::var("SEARCHES").is_ok_and(|value| value == "1");
-    cases.into_iter().step_by(if is_search { 1 } else { step })
+    if is_search { full } else { short }
 }

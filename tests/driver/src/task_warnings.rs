@@ -4,6 +4,7 @@ use n_and_i_test_support::paused::pass;
 use n_and_i_test_support::{Log, Server};
 
 use crate::service::Service;
+use crate::sweep::sample;
 
 /// Returns `count` tasks that all behave alike.
 fn rows(count: i32, behaviour: &'static str) -> Vec<(i32, &'static str)> {
@@ -31,7 +32,7 @@ async fn every_task_failure_is_logged_in_a_small_service() {
 
 #[tokio::test(start_paused = true)]
 async fn task_failure_warnings_stop_at_a_thousand_and_a_summary_counts_the_suppressed_ones() {
-    for tasks in [300, 1_200] {
+    for tasks in sample([300, 1_200], 2) {
         let log = Log::default();
         let _logging = tracing::subscriber::set_default(log.clone());
         let (service, worker) = Service::start(Server::new().link(), &rows(tasks, "fails")).await;

@@ -5,6 +5,7 @@ use std::io;
 use n_and_i_test_support::{Port, RedisServer};
 
 use crate::child::program;
+use crate::simulate::seeds_for_a_violation;
 
 /// Returns the exit code of a command whose output nobody reads.
 fn code_without_reader(arguments: &[&str]) -> Option<i32> {
@@ -49,7 +50,8 @@ fn simulate_keeps_its_exit_code_when_stdout_is_closed() {
         "--workers=4",
         "--faults=flush=0.5,other-interval=2",
         "--intervals=2000",
-        "--seed=1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20",
+        "--seed",
+        seeds_for_a_violation(),
     ];
     assert_eq!(code_without_reader(&unsafe_run), Some(1));
     assert_eq!(code_without_reader(&["simulate", "--load=missing.csv"]), Some(2));

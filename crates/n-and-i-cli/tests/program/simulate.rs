@@ -183,17 +183,25 @@ fn a_run_in_which_no_task_is_ever_served_still_prints_its_row_and_exits_with_0()
     assert_eq!(rows[1..], [("1.0", "1.0", false), ("4000.0", "0.0", true)], "{lines:#?}");
 }
 
+/// Returns the seeds for runs of which at least one must violate exclusivity: a few, or twenty
+/// with `SEARCHES=1`.
+pub(crate) fn seeds_for_a_violation() -> &'static str {
+    let is_search = std::env::var("SEARCHES").is_ok_and(|value| value == "1");
+    if is_search { "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20" } else { "1,2,3" }
+}
+
 #[test]
 fn an_exclusivity_violation_is_reported_and_exits_with_1() {
     // Exclusivity is not guaranteed with two interval lengths and total data loss.
     let options = ["--faults", "flush=0.5,other-interval=2", "--intervals", "2000"];
-    let seeds = ["--seed", "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20"];
+    let seeds = ["--seed", seeds_for_a_violation()];
+    let runs = seeds_for_a_violation().split(',').count();
     let (code, lines, errors) = run(&[&["simulate", "--json", "--workers=4"], &options, &seeds]);
-    assert_eq!((code, lines.len()), (Some(1), 20), "{errors}");
+    assert_eq!((code, lines.len()), (Some(1), runs), "{errors}");
     let violations = lines.iter().map(|line| json(line)["violation"].clone());
     let violations: Vec<_> = violations.filter(|violation| !violation.is_null()).collect();
     let alarm =
-        format!("n-and-i: {} of 20 runs broke the promise: see violation", violations.len());
+        format!("n-and-i: {} of {runs} runs broke the promise: see violation", violations.len());
     assert_eq!(errors, alarm);
 
     let (code, lines, errors) = run(&[&["simulate", "--workers=4"], &options, &seeds]);

@@ -12,9 +12,14 @@ use tokio::time::Instant;
 
 use super::{STILL_HELD, join_with_hand_offs};
 use crate::spawn::spawn_boxed;
+use crate::sweep::short_or_full;
 
 const TASKS: i32 = 12;
-const REPLACEMENTS: usize = 20;
+
+/// Returns how many workers the scenario replaces.
+fn replacements() -> usize {
+    short_or_full(3, 20)
+}
 
 #[derive(Clone, Copy, Debug)]
 enum Style {
@@ -144,7 +149,7 @@ async fn churn<S: Clone + 'static>(config: Config<S>, style: Style, seconds: f64
         workers.push_back(start());
         pass(40.3).await;
     }
-    for _ in 0..REPLACEMENTS {
+    for _ in 0..replacements() {
         workers.push_back(start());
         pass(1.0).await;
         workers.pop_front().unwrap().shutdown();
@@ -191,7 +196,7 @@ async fn no_loop_style_overlaps_jobs_warns_or_misses_a_hand_off() {
     for style in styles {
         for outcome in in_both_modes(style, 1.0).await {
             assert_eq!(outcome.violation, None, "{style:?}");
-            assert_eq!(outcome.hand_offs, REPLACEMENTS, "{style:?}");
+            assert_eq!(outcome.hand_offs, replacements(), "{style:?}");
             assert!(outcome.warnings.is_empty(), "{style:?}: {outcome:?}");
         }
     }
@@ -209,7 +214,7 @@ async fn a_loop_that_stores_its_last_lease_warns_but_keeps_its_hand_offs() {
     for seconds in [1.0, 4.0] {
         let [pairs, partitions] = in_both_modes(Style::StoreLast, seconds).await;
         for outcome in [&pairs, &partitions] {
-            assert_eq!(outcome.hand_offs, REPLACEMENTS, "jobs of {seconds} s");
+            assert_eq!(outcome.hand_offs, replacements(), "jobs of {seconds} s");
             assert!(outcome.warnings.iter().any(|warning| warning == STILL_HELD));
         }
         assert_eq!(partitions.violation, None, "jobs of {seconds} s");

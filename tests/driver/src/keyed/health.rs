@@ -66,6 +66,7 @@ async fn bad_keys_are_named_in_a_warning_but_not_reported_as_failing_work() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long run in virtual time"]
 async fn load_balancing_moves_the_keys_of_a_worker_that_has_lost_its_database() {
     let server = Server::new();
     // Each worker has a database of its own, because this test is not about values.

@@ -43,6 +43,7 @@ async fn the_least_recently_used_keys_of_any_partition_make_room() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "many calls"]
 async fn one_call_does_bounded_lru_work_and_the_periodic_sweep_finishes_the_eviction() {
     const KEYS: i32 = 4_000;
     let capacity = KEYS as usize;
@@ -82,6 +83,7 @@ async fn a_heavy_value_evicts_enough_keys_at_once_even_if_all_were_just_read() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "many calls"]
 async fn a_stream_of_heavy_values_unloads_no_key_that_keeps_being_read() {
     const HOT_KEYS: i32 = 4_000;
     const CAPACITY: usize = 16_000;

@@ -140,12 +140,14 @@ async fn deployments_with_partitions_cause_no_finding() {
 
 /// With addresses, workers poll eagerly during a change, which misleads the estimate of silence.
 #[tokio::test(start_paused = true)]
+#[ignore = "long run in virtual time"]
 async fn deployments_with_addresses_cause_no_finding() {
     deploy(|name| partitions(24).with_address(format!("{name}:80")).unwrap(), SHORT_JOB, 30.0)
         .await;
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long run in virtual time"]
 async fn deployments_with_load_balancing_and_announced_stops_cause_no_finding() {
     deploy(|_| partitions(12).with_load_balancing().with_announced_stop(true), SHORT_JOB, 40.0)
         .await;

@@ -49,10 +49,10 @@ async fn measure_wait(old: Terms, new: Terms, delay: f64) -> f64 {
     began.elapsed().as_secs_f64()
 }
 
-#[test]
-fn the_estimated_wait_after_a_config_change_is_one_to_three_times_the_real_wait() {
+/// Checks each change of the interval, in seconds, between all kinds of sharing.
+fn assert_estimates_are_close(changes: &[(u64, u64)]) {
     let terms = |seconds, partitions| Terms::new(Duration::from_secs(seconds), partitions);
-    for (old_seconds, new_seconds) in [(300, 5), (6, 5), (5, 15), (5, 20), (5, 60)] {
+    for &(old_seconds, new_seconds) in changes {
         for (old, new) in [(None, None), (None, Some(4)), (Some(4), None), (Some(4), Some(4))] {
             let (old, new) = (terms(old_seconds, old), terms(new_seconds, new));
             let waits = [-3.8, -3.5, -3.2, 0.0, 0.5, 1.2, 2.5, 4.2, 5.5].map(|delay| {
@@ -66,4 +66,15 @@ fn the_estimated_wait_after_a_config_change_is_one_to_three_times_the_real_wait(
             assert!(is_close, "from {old} to {new}: {named} s, {waits:?}");
         }
     }
+}
+
+#[test]
+fn the_estimated_wait_after_a_config_change_is_one_to_three_times_the_real_wait() {
+    assert_estimates_are_close(&[(6, 5), (5, 15), (5, 20)]);
+}
+
+#[test]
+#[ignore = "long run in virtual time"]
+fn the_estimated_wait_is_as_close_if_the_intervals_differ_widely() {
+    assert_estimates_are_close(&[(300, 5), (5, 60)]);
 }

@@ -160,6 +160,7 @@ fn rows_read(database: &Database) -> i64 {
 }
 
 #[test]
+#[ignore = "starts a PostgreSQL server of its own"]
 fn listing_groups_in_postgres_reads_rows_in_proportion_to_their_number() {
     // The count includes the index entries of dead row versions. A transaction that is open in any
     // database of the server keeps those from being pruned, and adds about half to the count. So
