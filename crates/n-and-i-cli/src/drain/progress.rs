@@ -32,7 +32,7 @@ const NO_ROOM: &str = "is needed, because the other workers' limits leave no roo
                        worker first, or use --force";
 const IGNORED: &str = "renews its lease but ignores the command. If the group has moved, \
     run the command at its new location. If the worker runs an early 0.1.0, stop or upgrade it \
-    instead. See docs/operations/upgrading.md for both";
+    instead. See docs/operations/reconfiguring.md and docs/operations/upgrading.md";
 const PENDING: &str = "has not obeyed yet";
 const GONE: &str = "has left the group or was evicted before it obeyed";
 const OVERRIDDEN: &str = "has since received the opposite command";

@@ -10,7 +10,7 @@ use n_and_i::Terms;
 const USUAL_INTERVAL: Duration = Duration::from_secs(5);
 /// Above this, workers warn too.
 const LONGEST_USUAL_INTERVAL: Duration = Duration::from_mins(1);
-const WAY_OUT: &str = "See \"Ending a long wait\" in docs/operations/upgrading.md";
+const WAY_OUT: &str = "See \"Ending a long wait\" in docs/operations/reconfiguring.md";
 
 /// Returns the most seconds until `new` workers own tasks. They count from the last request of the
 /// `old` group, or from the start of the new workers if that is later.

@@ -79,7 +79,7 @@ impl Operator {
 
     async fn deploy(&mut self, release: Release, pace: Pace) -> Outcome {
         let deployment = &mut self.deployment;
-        // upgrading.md: "Stop a drained worker first".
+        // reconfiguring.md: "Stop a drained worker first".
         if release.has_pairs() {
             let drained = std::mem::take(&mut deployment.drained);
             deployment.stop(drained);
