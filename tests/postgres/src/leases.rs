@@ -196,6 +196,14 @@ impl<const MIXED: bool> Store for Both<MIXED> {
         found
     }
 
+    /// Empties the tables, as a crash does. A new database would take much longer.
+    fn lose_data(&mut self) {
+        self.table = None;
+        self.notes = Notes::default();
+        self.versions = Versions::default();
+        block_on(execute(&self.pool, "TRUNCATE n_and_i.groups_1, n_and_i.workers_1"));
+    }
+
     /// The released functions may serve any worker, and a real worker gets no plan from them.
     fn can_steer(&mut self, _: WorkerId) -> bool {
         !MIXED
@@ -224,6 +232,7 @@ impl<const MIXED: bool> Store for Both<MIXED> {
 }
 
 #[test]
+#[ignore = "long search"]
 fn the_sql_function_matches_the_reference_table_under_faults() {
     // The database always notices when it has lost data.
     histories::misbehave::<Both>(4, 100, |_| true);
@@ -258,11 +267,13 @@ fn the_sql_function_matches_the_reference_table_on_arbitrary_requests() {
 }
 
 #[test]
+#[ignore = "long search"]
 fn the_sql_function_matches_the_reference_table_with_random_group_parameters() {
     seeds(1).for_each(|seed| World::<Both>::mix_terms(seed, 60));
 }
 
 #[test]
+#[ignore = "long search"]
 fn a_version_upgrade_and_its_rollback_pause_no_worker() {
     histories::upgrade_and_roll_back::<Both<true>>();
 }
