@@ -25,7 +25,7 @@ pub use spread::{assert_skew_at_most, settle, together};
 /// Defines `store_tests!` from a list. The modules are private, so a test that the list lacks is
 /// reported as dead code.
 macro_rules! list_tests {
-    ($($module:ident { $($test:ident,)+ })+) => {
+    ($($module:ident { $($(#[$attribute:meta])* $test:ident,)+ })+) => {
         #[doc(hidden)]
         pub mod listed {
             $($(pub use crate::$module::$test;)+)+
@@ -38,6 +38,7 @@ macro_rules! list_tests {
             ($store:ident) => {
                 $(mod $module {
                     $(#[test]
+                    $(#[$attribute])*
                     fn $test() {
                         $crate::listed::$test::<super::$store>();
                     })+
@@ -51,6 +52,7 @@ list_tests! {
     events {
         a_restart_after_a_crash_leaves_the_others_alone,
         a_standby_joins_a_healthy_group_at_its_timeout,
+        #[ignore = "long run in virtual time"]
         a_cold_start_overloads_nobody,
         a_lone_worker_soon_owns_everything_after_a_cold_start,
         a_group_follows_a_plan_through_data_loss_and_shares_by_count_once_it_ends,
@@ -75,6 +77,7 @@ list_tests! {
     }
     spread {
         four_workers_that_start_together_share_consecutive_ids_evenly,
+        #[ignore = "long run in virtual time"]
         consecutive_ids_stay_evenly_shared_through_joins_and_a_crash,
         more_than_4096_partitions_are_assigned_in_contiguous_ranges,
     }

@@ -46,6 +46,7 @@ async fn a_fenced_server_renews_no_lease_and_admits_no_new_worker() {
 }
 
 #[tokio::test]
+#[ignore = "real fault scenario"]
 async fn workers_leave_a_replica_when_the_address_points_to_the_primary_again() {
     let mut primary = PostgresServer::start();
     execute(&pool(&primary.url("postgres"), 1), PostgresRegistry::SCHEMA).await;

@@ -37,7 +37,7 @@ n_and_i_lease_table_tests::store_tests!(Subject);
 /// registry detects data loss.
 fn survives(is_sure: bool) {
     let mut requests = 0;
-    for seed in seeds(short_or_full(48, 120)) {
+    for seed in seeds(short_or_full(20, 120)) {
         let faults = Faults {
             messages: [4, 12, 60, 1_000][usize::try_from(seed % 4).unwrap()],
             every: INTERVAL * [1, 4, 16][usize::try_from(seed % 3).unwrap()] / 4,

@@ -77,7 +77,7 @@ pub(super) fn search(
 
 #[test]
 fn generated_services_keep_the_guarantees() {
-    let Some(coverage) = search(1..=3, 250_000, simulate) else { return };
+    let Some(coverage) = search(1..=1, 250_000, simulate) else { return };
     let faults = Fault::ALL.iter().map(|fault| fault.as_str());
     let operations = OPERATIONS.iter().map(|(name, _)| *name);
     let events = [

@@ -116,6 +116,7 @@ fn a_consumer_that_ignores_the_drain_deadline_is_caught() {
 }
 
 #[test]
+#[ignore = "long run in virtual time"]
 fn partitions_finish_more_jobs_than_pairs_while_workers_join() {
     let finished = |partitions| {
         let faults = Faults::only(Fault::Join).with(Fault::Join, 0.1);

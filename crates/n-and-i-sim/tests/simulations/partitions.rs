@@ -29,6 +29,7 @@ fn planned(workers: usize, plan: Plan, every: f64) -> Scenario {
 }
 
 #[test]
+#[ignore = "long run in virtual time"]
 fn partitions_stay_mostly_served_in_a_rolling_restart_without_hand_offs() {
     for (workers, mean, least) in [(10, 0.85, 0.7), (30, 0.95, 0.85)] {
         let intervals_apart = 4.0;

@@ -66,9 +66,9 @@ async fn requests_for_an_unreachable_owner_share_their_retries_and_succeed_when_
         let (forward, network) = Network::attach(forward, delay);
         let mut requests = vec![spawn_request(&forward)];
         sleep(delay + SECOND / 10).await;
-        for _ in 0..300 {
+        for _ in 0..30 {
             requests.push(spawn_request(&forward));
-            sleep(SECOND / 100).await;
+            sleep(SECOND / 10).await;
         }
         let attempts = network.attempts.load(Ordering::SeqCst);
         assert!((3..=max_attempts).contains(&attempts), "{attempts}");

@@ -8,6 +8,8 @@ use n_and_i_core::partitions::{Answer, Request, Table, Terms};
 use n_and_i_core::{ServerTime, WorkerId};
 use n_and_i_lease_table_tests::world::{Faults, INTERVAL, Size, Store, World, seeds};
 
+use crate::effort::short_or_full;
+
 /// The clock of every second worker is `SECONDS` ahead, starting with the second worker.
 #[derive(Default)]
 struct Clockless<const SECONDS: u64> {
@@ -74,7 +76,7 @@ fn an_outage_evicts_nobody_if_all_worker_clocks_are_behind_the_stored_time() {
 
 #[test]
 fn no_partition_has_two_owners() {
-    for seed in seeds(40) {
+    for seed in seeds(short_or_full(8, 40)) {
         let faults = Faults { messages: 12, every: INTERVAL, is_sure: true };
         let partitions = 5;
         let mut world: World<Clockless<3>> = World::new(seed, partitions, faults);

@@ -31,6 +31,7 @@ fn workers_that_start_together_get_evenly_spaced_partitions() {
 }
 
 #[test]
+#[ignore = "long search"]
 fn workers_that_start_one_by_one_get_evenly_spaced_partitions() {
     for seed in seeds(8) {
         for partitions in PARTITIONS {

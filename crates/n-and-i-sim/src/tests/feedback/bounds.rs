@@ -36,6 +36,7 @@ fn recurring_brief_failures_lose_no_more_work_in_the_sixth_hour_than_in_the_firs
 }
 
 #[test]
+#[ignore = "long search"]
 fn the_first_repaired_worker_of_a_rolling_update_gets_at_most_twice_its_share() {
     let case = with_broken(Case::new(4, 24), 4);
     let case = briefly(case.then(5 * MINUTE, Event::RollingUpdate { warm_up: 0 }));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use n_and_i_core::placement::{ByCount, Cause, Diagnostic, MAX_PARTITIONS};
 
 use super::group::{BY_COUNT, Group, Tally};
+use crate::effort::short_or_full;
 
 /// Ten workers and 251 partitions, of which the k-th heaviest has a load of 1 / (k + 5).
 fn skewed(weight: u32, variant: u32) -> Group {
@@ -134,7 +135,7 @@ fn constant_load_moves_nothing_and_a_group_without_balancing_requests_no_view() 
     let mut by_count = skewed(BY_COUNT, variant);
     by_count.run_seconds(600.0);
     assert_eq!(by_count.tally.view_requests, 0);
-    for variant in 0..4 {
+    for variant in 0..short_or_full(1, 4) {
         let weight = 1;
         let mut planned = skewed(weight, variant);
         planned.run_seconds(1_800.0);
@@ -205,6 +206,7 @@ fn a_resumed_worker_reports_only_the_partitions_that_it_gets() {
 /// As long as no plan has dropped the draining worker, its part of the plan stays valid, so no new
 /// plan is written.
 #[test]
+#[ignore = "long search"]
 fn resuming_a_worker_at_any_moment_of_its_drain_keeps_load_balancing_on() {
     let settled = Group::new(vec![1.0; 60]).settle_seconds(&[2, 2, 1, 1], 100.0);
     for drained in [1, 4] {

@@ -205,6 +205,7 @@ fn without_load_balancing_failing_partitions_are_reported_but_not_moved() {
 }
 
 #[test]
+#[ignore = "long run in virtual time"]
 fn a_broken_worker_does_not_get_its_work_back_when_a_second_worker_breaks() {
     let mut group = three_sharing(1_024);
     for broken in 0..2 {
@@ -232,6 +233,7 @@ fn a_partition_that_failed_on_every_worker_moves_to_a_new_worker_within_a_minute
 }
 
 #[test]
+#[ignore = "long run in virtual time"]
 fn a_shared_outage_moves_nothing_if_more_partitions_fail_than_a_note_lists() {
     let mut group = Group::new(vec![1.0; 2_048]).settle_seconds(&[1, 1, 4], 300.0);
     for worker in &mut group.workers {

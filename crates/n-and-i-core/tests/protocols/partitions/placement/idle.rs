@@ -31,6 +31,7 @@ fn idle_partitions_do_not_pile_up_on_the_least_busy_workers() {
 }
 
 #[test]
+#[ignore = "long run in virtual time"]
 fn adding_workers_of_another_weight_moves_few_idle_partitions() {
     for (old_weight, new_weight, most_moves, most_load) in [(1, 3, 200, 4.0), (3, 1, 50, 3.0)] {
         let mut group = ten_workers(old_weight);

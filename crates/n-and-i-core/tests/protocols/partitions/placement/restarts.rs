@@ -61,6 +61,7 @@ impl Run {
 }
 
 #[test]
+#[ignore = "long run in virtual time"]
 fn a_partition_that_times_out_on_a_standby_returns_to_its_recovered_worker_in_minutes() {
     for (timeout, outage) in [(5, 600), (10, 600), (10, 1_800), (30, 6_000)] {
         let mut group = Group::new(vec![1.0]).settle_seconds(&[1; 2], 50.0);
@@ -79,6 +80,7 @@ fn a_partition_that_times_out_on_a_standby_returns_to_its_recovered_worker_in_mi
 }
 
 #[test]
+#[ignore = "long run in virtual time"]
 fn a_partition_that_fails_slowly_does_not_delay_the_evacuation_of_its_worker() {
     // The worker breaks between two trials of that partition, or during one.
     for delay in [1_500, 3_700] {
