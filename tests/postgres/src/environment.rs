@@ -90,7 +90,6 @@ async fn print_outcome_by_pool(url: &str) {
 }
 
 #[tokio::test]
-#[ignore = "starts a process for each of eleven cases"]
 async fn parse_url_comes_as_close_to_libpq_as_sqlx_can() {
     if let Ok(url) = env::var(CHILD_URL) {
         return print_outcome_by_pool(&url).await;
