@@ -66,9 +66,10 @@ async fn requests_for_an_unreachable_owner_share_their_retries_and_succeed_when_
         let (forward, network) = Network::attach(forward, delay);
         let mut requests = vec![spawn_request(&forward)];
         sleep(delay + SECOND / 10).await;
-        for _ in 0..30 {
+        let count = if std::env::var_os("SEARCHES").is_some() { 300 } else { 30 };
+        for _ in 0..count {
             requests.push(spawn_request(&forward));
-            sleep(SECOND / 10).await;
+            sleep(3 * SECOND / count).await;
         }
         let attempts = network.attempts.load(Ordering::SeqCst);
         assert!((3..=max_attempts).contains(&attempts), "{attempts}");
