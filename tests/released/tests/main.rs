@@ -8,6 +8,7 @@ mod moved_pairs;
 mod v0_1_0;
 mod v0_1_1;
 mod v0_1_10;
+mod v0_1_11;
 mod v0_1_2;
 mod v0_1_3;
 mod v0_1_5;

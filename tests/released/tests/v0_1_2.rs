@@ -3,7 +3,7 @@
 
 mod format_5;
 mod keyed_state;
-mod programs;
+pub(crate) mod programs;
 mod recipient_header;
 mod replica;
 
@@ -20,7 +20,7 @@ fn program(name: &str, directory: &Path) -> Command {
     command
 }
 
-fn shut_down(process: &mut Process) {
+pub(crate) fn shut_down(process: &mut Process) {
     process.signal(Signal::TERM);
     assert!(process.end().success(), "the program shuts down gracefully");
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::process::Command;
 
 use n_and_i_test_support::{
     Process, RedisServer, Sentinel, SentinelSetup, TestDatabase, eventually,
@@ -47,6 +48,11 @@ fn check_feed_readers(mut one: Process, mut other: Process) {
 
 #[test]
 fn the_tutorial() {
+    check_tutorial(program);
+}
+
+/// Runs a release's `feed-reader`. `program` returns the command for a name and a directory.
+pub(crate) fn check_tutorial(program: fn(&str, &Path) -> Command) {
     let server = RedisServer::start();
     let directory = tempfile::tempdir().unwrap();
     let command = || {
@@ -63,6 +69,11 @@ fn the_tutorial() {
 #[test]
 #[ignore = "long run in real time"]
 fn the_tutorial_for_postgres() {
+    check_tutorial_for_postgres(program);
+}
+
+/// Like [`check_tutorial`], for `feed-reader-postgres`.
+pub(crate) fn check_tutorial_for_postgres(program: fn(&str, &Path) -> Command) {
     let database = TestDatabase::create();
     let table = format!(
         "CREATE TABLE feeds
@@ -83,7 +94,7 @@ fn start_pair_reader(url: &str) -> Process {
 }
 
 /// Waits until the `pair-reader`s have run new queries, with all pairs of a group of their size.
-fn wait_for_pairs(processes: &[&Process]) {
+pub(crate) fn wait_for_pairs(processes: &[&Process]) {
     let queries = |process: &Process| -> Vec<String> {
         process.lines().into_iter().filter(|line| line.starts_with("SELECT ")).collect()
     };
