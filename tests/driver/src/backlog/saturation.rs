@@ -42,7 +42,7 @@ fn partitions_finish_saves_that_spend_several_budgets() {
 
 #[test]
 #[ignore = "a variant of the previous test"]
-fn a_large_save_finishes_although_no_other_future_is_parked() {
+fn a_large_save_finishes_although_no_other_future_has_a_backlog() {
     move_partitions(400, Neighbour::RoundTrips, FinalSave::RareFlush).assert_all_saved();
 }
 

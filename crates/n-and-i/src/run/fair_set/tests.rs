@@ -1,31 +1,47 @@
-//! When a poll of the set ends.
+//! A stale key or waker does not reach the future that has taken its place.
 
-use std::future::{pending, ready};
+use std::cell::{Cell, RefCell};
+use std::future::{pending, poll_fn};
 use std::sync::Arc;
 use std::time::Duration;
+
+use futures_util::FutureExt;
 
 use super::*;
 use crate::runtime::Runtime;
 
-struct WithoutBudget;
+struct WithoutTimers;
 
-impl Runtime for WithoutBudget {
+impl Runtime for WithoutTimers {
     fn sleep(&self, _: Duration) -> impl Future<Output = ()> + Send {
         pending()
     }
 }
 
 #[test]
-fn only_overdue_futures_exceed_the_turns_of_one_poll() {
-    const OVERDUE: usize = Budget::POLLS + 10;
-    let time = Time::of(&Arc::new(WithoutBudget));
-    let mut set = FairSet::new(&time);
-    for _ in 0..OVERDUE {
-        set.push(ready(()));
-        let key = set.push(ready(()));
-        set.put_first(key);
-    }
+fn a_stale_key_or_waker_does_not_reach_the_next_future() {
+    let stale_waker = RefCell::new(Waker::noop().clone());
+    let completes = poll_fn(|cx| {
+        stale_waker.replace(cx.waker().clone());
+        Poll::Ready(())
+    });
+    let polls = Cell::new(0);
+    let waits = poll_fn(|_| {
+        polls.set(polls.get() + 1);
+        Poll::Pending
+    });
     let mut cx = Context::from_waker(Waker::noop());
-    assert_eq!(set.poll_turns(&mut cx, drop), OVERDUE);
-    assert_eq!(set.poll_turns(&mut cx, drop), Budget::POLLS);
+    let mut set = FairSet::new(&Time::of(&Arc::new(WithoutTimers)));
+    let stale = set.push(completes.left_future());
+    set.poll_turns(&mut cx, drop);
+    let successor = set.push(waits.right_future());
+    assert_eq!(successor.index(), stale.index());
+    set.poll_turns(&mut cx, drop);
+
+    stale_waker.borrow().wake_by_ref();
+    assert!(!set.poll_turns(&mut cx, drop));
+    assert_eq!(set.poll_now(stale), None);
+    assert!(set.remove(stale).is_none());
+    assert_eq!(polls.get(), 1);
+    assert!(set.remove(successor).is_some());
 }

@@ -1,0 +1,130 @@
+//! When a slice ends, and when the runtime must check its sockets, as a pure state machine.
+
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use n_and_i_core::Instant;
+
+use super::order::Interruption;
+
+/// The most turns in one slice, so that it also ends on a paused clock. The driver may run on the
+/// same thread, and must renew its lease.
+pub(crate) const MAX_TURNS: usize = 128;
+
+/// No turn begins after a slice has lasted this long. A future that wakes itself does not end the
+/// slice sooner: combinators such as `buffered` do that for each round trip, and a busy runtime has
+/// few polls to spare.
+const TIME_SLICE: Duration = Duration::from_millis(10);
+
+/// The bounds on how long a busy set works between two *checks*, in which the runtime looks at its
+/// sockets and timers.
+///
+/// By itself, Tokio checks only once in 61 polls, so the set asks for it. On an otherwise idle
+/// thread that is quick, and frequent checks keep round trips short. But beside another busy task,
+/// the set must wait for those 61 polls each time. So it works as long as the last check took.
+const MIN_IO_PERIOD: Duration = Duration::from_millis(1);
+const MAX_IO_PERIOD: Duration = Duration::from_millis(100);
+
+/// How many slices in a row may end after one turn because they began without budget.
+///
+/// Further turns would be in vain, and would cost the futures their places. But the user may have
+/// joined the loop to a busy future that never leaves it any budget. After this many slices, the
+/// futures take their turns without, because they must notice a revocation.
+const PATIENCE: u8 = 8;
+
+/// What a set remembers from one slice to the next.
+#[derive(Default)]
+pub(super) struct TimeSlices {
+    /// How many slices in a row have begun without budget.
+    slices_without_budget: u8,
+    /// How long the set has worked since it last asked for a check.
+    busy_for: Duration,
+    /// When the set asked for a check, until its next slice.
+    check_asked_at: Option<Instant>,
+    /// How long the latest check took.
+    check_took: Duration,
+}
+
+/// A slice in progress.
+pub(super) struct Slice {
+    began: Instant,
+    turns_left: usize,
+    budget: Budget,
+}
+
+/// What the next turn of a slice gets of the runtime's budget.
+#[derive(Clone, Copy)]
+enum Budget {
+    Whole,
+    /// What other futures have left, which may be nothing.
+    Partial,
+    /// There is none, and the set has stopped waiting for it: see [`PATIENCE`].
+    Ignored,
+}
+
+/// When a set that still has woken futures wants its next poll.
+#[derive(PartialEq, Eq, Debug)]
+pub(super) enum NextPoll {
+    AtOnce,
+    /// After the runtime has checked its sockets and timers.
+    AfterIo,
+}
+
+impl TimeSlices {
+    /// Begins a slice for a queue with `waiting` tickets. Each gets at most one turn, so that
+    /// futures that keep waking each other do not prolong the slice.
+    pub(super) fn begin(&mut self, now: Instant, waiting: usize, has_budget: bool) -> Slice {
+        if let Some(asked_at) = self.check_asked_at.take() {
+            self.check_took = now.saturating_duration_since(asked_at);
+        }
+        let budget = if has_budget {
+            self.slices_without_budget = 0;
+            Budget::Whole
+        } else {
+            self.slices_without_budget = self.slices_without_budget.saturating_add(1);
+            if self.slices_without_budget <= PATIENCE { Budget::Partial } else { Budget::Ignored }
+        };
+        Slice { began: now, turns_left: waiting.min(MAX_TURNS), budget }
+    }
+
+    /// Ends a slice after which futures still wait for a turn.
+    pub(super) fn end(&mut self, slice: &Slice, now: Instant) -> NextPoll {
+        self.busy_for += now.saturating_duration_since(slice.began);
+        let period = self.check_took.clamp(MIN_IO_PERIOD, MAX_IO_PERIOD);
+        // A slice that began without budget has followed other work of unknown length.
+        if self.busy_for < period && self.slices_without_budget == 0 {
+            return NextPoll::AtOnce;
+        }
+        self.busy_for = Duration::ZERO;
+        self.check_asked_at = Some(now);
+        NextPoll::AfterIo
+    }
+}
+
+impl Slice {
+    pub(super) fn is_over(&self) -> bool {
+        self.turns_left == 0
+    }
+
+    /// Records the end of a turn. Returns an interruption if the turn has spent the last of the
+    /// budget.
+    pub(super) fn end_turn(&mut self, now: Instant, has_budget: bool) -> Option<Interruption> {
+        let interruption = match (self.budget, has_budget) {
+            (Budget::Whole, false) => Some(Interruption::Backlog),
+            (Budget::Partial, false) => Some(Interruption::PartialBudget),
+            (Budget::Whole, true) => {
+                self.budget = Budget::Partial;
+                None
+            }
+            (Budget::Partial, true) | (Budget::Ignored, _) => None,
+        };
+        if interruption.is_some() || now >= self.began.saturating_add(TIME_SLICE) {
+            self.turns_left = 0;
+        } else {
+            self.turns_left -= 1;
+        }
+        interruption
+    }
+}
