@@ -23,6 +23,11 @@ impl Counter {
     pub(crate) fn get(&self) -> u32 {
         self.0.load(Ordering::Relaxed)
     }
+
+    /// Returns the count, and starts again from zero.
+    pub(crate) fn take(&self) -> u32 {
+        self.0.swap(0, Ordering::Relaxed)
+    }
 }
 
 /// Lists task 0 in the first load only.

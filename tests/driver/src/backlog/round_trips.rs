@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_lite::future::or;
 use n_and_i_test_support::Server;
 use n_and_i_test_support::paused::{block, pass};
 use tokio::sync::Semaphore;
@@ -117,6 +118,34 @@ async fn a_round_trip_beside_a_cheap_backlog_takes_a_few_milliseconds() {
     }));
     pass(1.0).await;
     waits.assert_at_most(Duration::from_millis(10), 9);
+}
+
+/// A slice that begins without budget would poll the backlogs in vain. They would then look like
+/// light work, and queue up before it.
+#[tokio::test(start_paused = true)]
+async fn round_trips_pass_twenty_backlogs_although_the_loop_sometimes_has_no_budget() {
+    let peers = owner(&Server::new(), 21).await;
+    let waits = Waits::default();
+    let consumer_loop = peers.run_each({
+        let waits = waits.clone();
+        async move |partition| {
+            if partition.number() > 0 {
+                work_off(1_000, 0.001).await;
+            }
+            // Wait until each backlog has shown.
+            pass(3.0).await;
+            waits.repeat(Duration::from_secs(1), 0, round_trip).await
+        }
+    });
+    let sibling = async {
+        loop {
+            pass(0.3).await;
+            work_off(128, 0.0).await;
+        }
+    };
+    spawn_boxed(or(sibling, consumer_loop));
+    pass(12.0).await;
+    waits.assert_at_most(Duration::from_secs(1), 8);
 }
 
 /// Does `jobs` that never wait, and take `seconds` each.

@@ -29,9 +29,9 @@ const MAX_IO_PERIOD: Duration = Duration::from_millis(100);
 
 /// How many slices in a row may end after one turn because they began without budget.
 ///
-/// Further turns would be in vain, and would cost the futures their places. But the user may have
-/// joined the loop to a busy future that never leaves it any budget. After this many slices, the
-/// futures take their turns without, because they must notice a revocation.
+/// Further turns would be in vain, and futures with a backlog would then queue up among the others.
+/// But the user may have joined the loop to a busy future that never leaves it any budget. After
+/// this many slices, the futures take their turns without, because they must notice a revocation.
 const PATIENCE: u8 = 8;
 
 /// What a set remembers from one slice to the next.
