@@ -52,11 +52,12 @@ async fn play_history() {
             }
             Step::Abort => {
                 worker.consumer_loop.abort();
-                worker.replace(2 + step, &server, &service).await;
+                assert!((&mut worker.consumer_loop).await.unwrap_err().is_cancelled());
+                worker.replace(2 + step, &server, &service);
             }
             Step::Shutdown => {
-                worker.handle.shutdown();
-                worker.replace(2 + step, &server, &service).await;
+                worker.shut_down(&service).await;
+                worker.replace(2 + step, &server, &service);
             }
             Step::Outage => {
                 let link = worker.link.clone();
@@ -187,11 +188,20 @@ impl Worker {
         Self { number, link, handle, reloader, consumer_loop }
     }
 
-    /// Waits for the end of the loop, checks that it has left no run, and starts another worker.
-    async fn replace(&mut self, number: usize, server: &Server, service: &Arc<Service>) {
-        if let Err(error) = (&mut self.consumer_loop).await {
-            assert!(error.is_cancelled(), "{error}");
+    /// Shuts down, and checks that the loop returns an error of the shutdown, if there is one.
+    async fn shut_down(&mut self, service: &Service) {
+        service.records().stopping = Some((self.number, self.handle.clone()));
+        self.handle.shutdown();
+        let result = (&mut self.consumer_loop).await.unwrap();
+        let errors = std::mem::take(&mut service.records().shutdown_errors);
+        match result {
+            Ok(()) => assert_eq!(errors, [""; 0]),
+            Err(error) => assert!(errors.contains(&error), "{error} is not among {errors:?}"),
         }
+    }
+
+    /// Checks that the loop, which has ended, has left no run. Then starts another worker.
+    fn replace(&mut self, number: usize, server: &Server, service: &Arc<Service>) {
         let has_runs = service.records().runs.values().any(|(worker, _)| *worker == self.number);
         assert!(!has_runs, "a run has outlived its loop");
         *self = Self::start(number, server, service);
@@ -215,6 +225,10 @@ struct Records {
     runs: BTreeMap<usize, (usize, Task<u32, u32>)>,
     /// The errors that runs have returned.
     errors: Vec<String>,
+    /// The number and the handle of the worker that is shutting down.
+    stopping: Option<(usize, Handle)>,
+    /// The errors that its runs have returned after the end of their partition's lease.
+    shutdown_errors: Vec<String>,
 }
 
 impl Service {
@@ -251,7 +265,14 @@ impl Service {
             return Ok(());
         }
         let error = format!("run {number} has failed");
-        self.records().errors.push(error.clone());
+        let mut records = self.records();
+        records.errors.push(error.clone());
+        if let Some((stopping, handle)) = &records.stopping
+            && *stopping == worker
+            && !handle.status().partitions.contains(&task.partition())
+        {
+            records.shutdown_errors.push(error.clone());
+        }
         Err(error)
     }
 

@@ -145,7 +145,8 @@ async fn round_trips_pass_twenty_backlogs_although_the_loop_sometimes_has_no_bud
     };
     spawn_boxed(or(sibling, consumer_loop));
     pass(12.0).await;
-    waits.assert_at_most(Duration::from_secs(1), 8);
+    // That is three turns of a backlog.
+    waits.assert_at_most(Duration::from_millis(3 * 128), 8);
 }
 
 /// Does `jobs` that never wait, and take `seconds` each.

@@ -73,8 +73,8 @@ pub(super) enum NextPoll {
 }
 
 impl TimeSlices {
-    /// Begins a slice for a queue with `waiting` tickets. Each gets at most one turn, so that
-    /// futures that keep waking each other do not prolong the slice.
+    /// Begins a slice for a queue with `waiting` tickets. It has no more turns than that, so that
+    /// futures that keep waking each other do not prolong it.
     pub(super) fn begin(&mut self, now: Instant, waiting: usize, has_budget: bool) -> Slice {
         if let Some(asked_at) = self.check_asked_at.take() {
             self.check_took = now.saturating_duration_since(asked_at);
