@@ -13,6 +13,7 @@ mod monitoring;
 mod next_loop;
 mod pool;
 mod programs;
+mod recipes;
 mod shell;
 mod sql;
 mod support;

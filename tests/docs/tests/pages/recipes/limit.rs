@@ -1,0 +1,132 @@
+//! A concurrency limit belongs inside the forwarding layer, and must shed load.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
+
+use axum::Extension;
+use axum::body::Body;
+use axum::http::Request;
+use axum::response::Response;
+use axum::routing::get;
+use n_and_i::{Handle, Permit};
+use n_and_i_test_support::paused::{join, partitions, pass};
+use n_and_i_tokio::TestRegistry;
+use tokio::task::JoinSet;
+use tower::{ServiceExt, service_fn};
+
+include!("limit/snippet.rs");
+
+const ADDRESSES: [&str; 2] = ["a:80", "b:80"];
+
+/// Two replicas, which call each other's routers instead of sockets.
+#[derive(Clone, Default)]
+struct Cluster {
+    routers: Arc<Mutex<HashMap<&'static str, Router>>>,
+    workers: Arc<Mutex<Vec<Handle>>>,
+    /// How many handlers have begun after their guard had expired.
+    late_handlers: Arc<AtomicU32>,
+}
+
+impl Cluster {
+    /// Starts both replicas with the layers that `stack` adds, and waits for their partitions.
+    async fn start(stack: fn(Router, ForwardLayer) -> Router) -> Self {
+        let cluster = Self::default();
+        let registry = TestRegistry::new();
+        for address in ADDRESSES {
+            let mut peers = join(registry.memory(), partitions(2).with_address(address).unwrap());
+            let network = cluster.clone();
+            let client = service_fn(move |request: Request<n_and_i_tower::Body>| {
+                network.clone().send(request.map(Body::new))
+            });
+            let forward = ForwardLayer::new(peers.handle(), |request| {
+                request.uri.path().strip_prefix("/rooms/")?.parse::<u64>().ok()
+            });
+            let router = stack(cluster.routes(), forward.with_client(client));
+            cluster.routers.lock().unwrap().insert(address, router);
+            cluster.workers.lock().unwrap().push(peers.handle());
+            tokio::spawn(async move { while peers.next().await.is_some() {} });
+        }
+        pass(30.0).await;
+        cluster
+    }
+
+    /// Returns the routes, whose handler takes four seconds.
+    fn routes(&self) -> Router {
+        let late_handlers = Arc::clone(&self.late_handlers);
+        let handler = move |Extension(guard): Extension<Arc<Permit>>| async move {
+            late_handlers.fetch_add((!guard.may_finish()).into(), Ordering::Relaxed);
+            pass(4.0).await;
+        };
+        Router::new().route("/rooms/{id}", get(handler))
+    }
+
+    async fn send(self, request: Request<Body>) -> io::Result<Response> {
+        let address = request.uri().authority().unwrap().as_str();
+        let router = self.routers.lock().unwrap()[address].clone();
+        router.oneshot(request).await.map_err(io::Error::other)
+    }
+
+    /// Sends each replica 448 requests at once, half of them for the other's keys. That is seven
+    /// times the limit, so a queue is worked off in 28 seconds, just within the layer's timeout.
+    fn burst(&self) -> JoinSet<StatusCode> {
+        let mut requests = JoinSet::new();
+        for room in 0..448 {
+            for address in ADDRESSES {
+                let request = Request::get(format!("http://{address}/rooms/{room}"));
+                let response = self.clone().send(request.body(Body::empty()).unwrap());
+                requests.spawn(async { response.await.unwrap().status() });
+            }
+        }
+        requests
+    }
+
+    /// Stops a replica during a burst. Returns how many handlers begin with an expired guard.
+    async fn stop_in_a_burst(&self) -> u32 {
+        let requests = self.burst();
+        pass(0.1).await;
+        self.workers.lock().unwrap()[0].shutdown();
+        count_statuses(requests).await;
+        self.late_handlers.load(Ordering::Relaxed)
+    }
+}
+
+async fn count_statuses(requests: JoinSet<StatusCode>) -> BTreeMap<u16, u32> {
+    let mut counts = BTreeMap::new();
+    for status in requests.join_all().await {
+        *counts.entry(status.as_u16()).or_default() += 1;
+    }
+    println!("statuses: {counts:?}");
+    counts
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_fills_both_limits_and_the_rest_is_refused() {
+    let cluster = Cluster::start(with_limit).await;
+    for _ in 0..2 {
+        let statuses = count_statuses(cluster.burst()).await;
+        assert_eq!(statuses, [(200, 2 * 64), (503, 2 * (448 - 64))].into());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_the_limit_outside_the_replicas_block_each_other_until_requests_get_504() {
+    let cluster = Cluster::start(|routes, forward| {
+        routes.layer(forward).layer(GlobalConcurrencyLimitLayer::new(64))
+    });
+    assert!(count_statuses(cluster.await.burst()).await.contains_key(&504));
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_handler_begins_with_an_expired_guard_in_a_stop() {
+    assert_eq!(Cluster::start(with_limit).await.stop_in_a_burst().await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_load_shed_queued_handlers_begin_with_an_expired_guard() {
+    let cluster = Cluster::start(|routes, forward| {
+        routes.layer(GlobalConcurrencyLimitLayer::new(64)).layer(forward)
+    });
+    assert!(cluster.await.stop_in_a_burst().await > 0);
+}
