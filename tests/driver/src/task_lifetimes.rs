@@ -188,16 +188,13 @@ impl Worker {
         Self { number, link, handle, reloader, consumer_loop }
     }
 
-    /// Shuts down, and checks that the loop returns an error of the shutdown, if there is one.
+    /// Shuts down, and checks that the loop returns the first error of the shutdown, if any.
     async fn shut_down(&mut self, service: &Service) {
         service.records().stopping = Some((self.number, self.handle.clone()));
         self.handle.shutdown();
         let result = (&mut self.consumer_loop).await.unwrap();
         let errors = std::mem::take(&mut service.records().shutdown_errors);
-        match result {
-            Ok(()) => assert_eq!(errors, [""; 0]),
-            Err(error) => assert!(errors.contains(&error), "{error} is not among {errors:?}"),
-        }
+        assert_eq!(result.err().as_ref(), errors.first());
     }
 
     /// Checks that the loop, which has ended, has left no run. Then starts another worker.
