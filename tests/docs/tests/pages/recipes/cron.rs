@@ -4,11 +4,13 @@ use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
 use futures_lite::future::zip;
-use n_and_i_test_support::paused::{discover, partitions, pass};
+use n_and_i_test_support::paused::{discover, join, partitions, pass};
 use n_and_i_test_support::{Link, Server};
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{Instant, sleep_until};
@@ -110,4 +112,28 @@ async fn only_the_owner_runs_a_tick_through_a_join_an_outage_and_a_freeze() {
         cluster.assert_owner("first").await;
     };
     LocalSet::new().run_until(scenario).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_spawned_recipe_skips_the_ticks_during_its_job() {
+    let peers = join(Server::new().link(), partitions(1));
+    let tick = Arc::new(Notify::new());
+    let runs = Arc::new(AtomicU32::new(0));
+    tokio::spawn({
+        let tick = Arc::clone(&tick);
+        let runs = Arc::clone(&runs);
+        async move { run_on(&tick, peers, &|| slow_job(&runs)).await }
+    });
+    pass(15.0).await;
+    for _ in 0..9 {
+        tick.notify_waiters();
+        pass(1.0).await;
+    }
+    assert_eq!(runs.load(Ordering::Relaxed), 3);
+}
+
+async fn slow_job(runs: &AtomicU32) -> Result<(), BoxError> {
+    runs.fetch_add(1, Ordering::Relaxed);
+    pass(2.5).await;
+    Ok(())
 }

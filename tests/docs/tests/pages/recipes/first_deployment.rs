@@ -11,7 +11,7 @@ use n_and_i::{Config, Partition, Partitions};
 use n_and_i_test_support::Server;
 use n_and_i_test_support::paused::{join, partitions, pass};
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 const SHARDS: usize = 4;
@@ -100,11 +100,19 @@ impl Service {
             }
             Release::Partitions => {
                 let peers = discover(partitions(SHARDS.try_into().unwrap()));
-                while !self.may_begin.load(Ordering::Relaxed) {
-                    pass(0.1).await;
+                let stopped = peers.handle().after_stop(Duration::ZERO);
+                tokio::select! {
+                    () = self.wait_for_flag() => {}
+                    () = stopped => return,
                 }
                 let Ok(()) = peers.run_each(send_while_live).await;
             }
+        }
+    }
+
+    async fn wait_for_flag(&self) {
+        while !self.may_begin.load(Ordering::Relaxed) {
+            pass(0.1).await;
         }
     }
 
@@ -214,6 +222,16 @@ async fn a_rolling_update_of_static_shards_without_the_flag_sends_items_twice() 
     service.may_begin.store(true, Ordering::Relaxed);
     service.roll_out(&mut replicas, Release::Partitions).await;
     assert!(service.count_duplicates() > 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn replicas_that_still_wait_for_the_flag_can_be_stopped() {
+    let service = Service::new();
+    let _old = start_static_shards(&service);
+    let new = [(); 2].map(|()| service.start(Release::Partitions));
+    pass(15.0).await;
+    timeout(Duration::from_secs(30), stop_all(new)).await.unwrap();
+    service.assert_smooth(SHARDS);
 }
 
 fn start_static_shards(service: &Arc<Service>) -> [Replica; SHARDS] {

@@ -82,12 +82,17 @@ impl Cluster {
         requests
     }
 
-    /// Stops a replica during a burst. Returns how many handlers begin with an expired guard.
-    async fn stop_in_a_burst(&self) -> u32 {
-        let requests = self.burst();
+    /// Stops a replica between two bursts. Returns how many handlers begin with an expired guard.
+    async fn stop_between_bursts(&self) -> u32 {
+        let before = self.burst();
         pass(0.1).await;
         self.workers.lock().unwrap()[0].shutdown();
-        count_statuses(requests).await;
+        // The first handlers have ended by now, so the limits have room again.
+        pass(4.0).await;
+        let after = self.burst();
+        for requests in [before, after] {
+            assert!(count_statuses(requests).await[&200] >= 64);
+        }
         self.late_handlers.load(Ordering::Relaxed)
     }
 }
@@ -120,7 +125,7 @@ async fn with_the_limit_outside_the_replicas_block_each_other_until_requests_get
 
 #[tokio::test(start_paused = true)]
 async fn no_handler_begins_with_an_expired_guard_in_a_stop() {
-    assert_eq!(Cluster::start(with_limit).await.stop_in_a_burst().await, 0);
+    assert_eq!(Cluster::start(with_limit).await.stop_between_bursts().await, 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -128,5 +133,5 @@ async fn without_load_shed_queued_handlers_begin_with_an_expired_guard() {
     let cluster = Cluster::start(|routes, forward| {
         routes.layer(GlobalConcurrencyLimitLayer::new(64)).layer(forward)
     });
-    assert!(cluster.await.stop_in_a_burst().await > 0);
+    assert!(cluster.await.stop_between_bursts().await > 0);
 }

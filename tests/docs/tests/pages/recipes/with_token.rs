@@ -34,9 +34,9 @@ impl Consumer {
         let work = move |token| service.work(token);
         if let Self::Run = self {
             let peers = join(server.link(), pairs("feeds"));
-            let run =
-                async move |lease: n_and_i::Lease| with_token(lease.ended(), work.clone()).await;
-            return (peers.handle(), spawn_local(peers.run(run)));
+            let handle = peers.handle();
+            let run = peers.run(async move |lease| with_token(lease.ended(), work.clone()).await);
+            return (handle, spawn_local(run));
         }
         let peers = join(server.link(), partitions(1));
         let handle = peers.handle();
