@@ -100,10 +100,9 @@ impl Service {
             }
             Release::Partitions => {
                 let peers = discover(partitions(SHARDS.try_into().unwrap()));
-                let stopped = peers.handle().after_stop(Duration::ZERO);
                 tokio::select! {
                     () = self.wait_for_flag() => {}
-                    () = stopped => return,
+                    () = signal.cancelled() => return,
                 }
                 let Ok(()) = peers.run_each(send_while_live).await;
             }
@@ -230,7 +229,7 @@ async fn replicas_that_still_wait_for_the_flag_can_be_stopped() {
     let _old = start_static_shards(&service);
     let new = [(); 2].map(|()| service.start(Release::Partitions));
     pass(15.0).await;
-    timeout(Duration::from_secs(30), stop_all(new)).await.unwrap();
+    timeout(Duration::from_secs(1), stop_all(new)).await.unwrap();
     service.assert_smooth(SHARDS);
 }
 
