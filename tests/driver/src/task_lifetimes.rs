@@ -1,5 +1,5 @@
-//! `run_tasks` under random reloads, aborts, outages, stale wakers and panicking destructors: no run
-//! outlives its partition, and no error is lost.
+//! `run_tasks` under random reloads, aborts, outages, stale wakers and panicking destructors: no
+//! run outlives its partition, and no error is lost.
 //!
 //! The runs of all partitions share one set, so dropping a partition's work does not drop them by
 //! itself.

@@ -1,8 +1,8 @@
 //! One partition's runs, in the set where the runs of all partitions take turns.
 //!
-//! **No run may outlive its partition.** `run_each` ensures that by dropping the partition's work at
-//! the drain deadline. But the runs are not inside that work, so [`ActiveRuns`] removes them from
-//! the set when it is dropped.
+//! **No run may outlive its partition.** `run_each` ensures that by dropping the partition's work
+//! at the drain deadline. But the runs are not inside that work, so [`ActiveRuns`] removes them
+//! from the set when it is dropped.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
