@@ -1,42 +1,18 @@
 //! A thread that is busy for ten or twenty seconds costs neither the lease nor a final save.
-//!
-//! These tests need no [`Host`](super::host::Host): whenever the thread is busy, a job moves the
-//! clock.
 
 use std::time::Duration;
 
 use futures_lite::future::yield_now;
 use futures_util::{StreamExt, stream};
-use n_and_i::{Partitions, Peers};
 use n_and_i_test_support::Server;
-use n_and_i_test_support::paused::{block, join, partitions, pass};
+use n_and_i_test_support::paused::{block, pass};
 use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
 
 use super::host::{Done, numbered_tasks};
+use super::one_thread::{add_idle_worker, owner, round_trip};
 use crate::cancellation::Counter;
 use crate::spawn::spawn_boxed;
-
-/// Starts a worker, and waits until it owns all partitions.
-pub(super) async fn owner(server: &Server, partition_count: i32) -> Peers<Partitions> {
-    let peers = join(server.link().with_latency(0.001), partitions(partition_count));
-    pass(30.0).await;
-    peers
-}
-
-/// Starts another worker, which takes half of the partitions, and does nothing with them.
-pub(super) fn add_idle_worker(server: &Server, partition_count: i32) {
-    spawn_boxed(join(server.link(), partitions(partition_count)).run_each(async |partition| {
-        partition.ended().await;
-        Done::Ok(())
-    }));
-}
-
-/// Sends a request, which spends a unit of Tokio's budget, and waits a millisecond for the reply.
-pub(super) async fn round_trip() {
-    consume_budget().await;
-    pass(0.001).await;
-}
 
 #[tokio::test(start_paused = true)]
 async fn the_lease_survives_2000_jobs_that_are_due_at_once() {

@@ -10,8 +10,8 @@ use tokio::sync::Semaphore;
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep_until};
 
-use super::bursts::{add_idle_worker, owner, round_trip};
 use super::host::{Done, numbered_tasks};
+use super::one_thread::{add_idle_worker, owner, round_trip};
 use crate::cancellation::Counter;
 use crate::spawn::spawn_boxed;
 
