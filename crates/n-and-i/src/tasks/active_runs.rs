@@ -13,7 +13,7 @@ use crate::mutex::lock;
 use crate::ownership::TaskLease;
 use crate::reports::FirstPanic;
 use crate::run::fair_set::{FairSet, FutureKey};
-use crate::run::outcome::cancel;
+use crate::run::outcome::catch_panic;
 
 /// The runs that a runner has started, until it has handled their ends. Dropping it drops them.
 pub(super) struct ActiveRuns<'a, K, R> {
@@ -56,9 +56,9 @@ impl<'a, K, R> ActiveRuns<'a, K, R> {
             let future = lock(self.set).remove(run.future);
             if future.is_some() {
                 unfinished.push(key);
-                cancel(self.first_panic, || drop(future));
+                catch_panic(self.first_panic, || drop(future));
             } else {
-                cancel(self.first_panic, || drop(key));
+                catch_panic(self.first_panic, || drop(key));
             }
         }
         unfinished
