@@ -15,5 +15,6 @@ mod pool;
 mod programs;
 mod recipes;
 mod shell;
+mod signals;
 mod sql;
 mod support;
