@@ -6,6 +6,7 @@ mod alerts;
 mod core_loop;
 mod exporters;
 mod fencing;
+mod jobs;
 mod layouts;
 mod links;
 mod manifests;
