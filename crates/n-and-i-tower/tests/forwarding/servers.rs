@@ -57,7 +57,10 @@ pub(crate) async fn serve_connection<S>(
     S::Future: Send,
 {
     let (io, service) = (TokioIo::new(stream), TowerToHyperService::new(service));
-    auto::Builder::new(TokioExecutor::new()).serve_connection_with_upgrades(io, service).await.ok();
+    let mut server = auto::Builder::new(TokioExecutor::new());
+    // WebSockets over HTTP/2 need it.
+    server.http2().enable_connect_protocol();
+    server.serve_connection_with_upgrades(io, service).await.ok();
 }
 
 pub(crate) fn client() -> Client<HttpConnector, Body> {
