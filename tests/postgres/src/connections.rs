@@ -198,6 +198,18 @@ async fn connect_retries_a_hosted_poolers_outage_but_fails_on_its_login_errors()
 }
 
 #[tokio::test]
+async fn a_request_may_have_run_if_pgcat_reports_that_it_has_lost_its_server() {
+    let (database, proxy, pool) = proxied_pool_of(1);
+    let mut client = Client::connect(&pool).await;
+    let lost = "error receiving data from server: SocketError";
+    proxy.redirect(failing_pooler(FailsAt::Query, "58000", lost));
+    database.end_sessions().await;
+    while client.renew().await.is_ok() {}
+    let renewed = client.renew().await;
+    assert!(matches!(renewed, Err(RegistrationError::Unknown(_))), "{renewed:?}");
+}
+
+#[tokio::test]
 async fn connect_succeeds_even_if_the_handshake_takes_longer_than_one_attempt() {
     let database = Database::new();
     let options = PgPoolOptions::new().after_connect(|connection, _| {
