@@ -1,7 +1,7 @@
 //! Counts the instructions that the core executes for each typical event of a worker, and fails if
 //! one exceeds its budget. `.ci/run instructions` runs this program, with the release profile.
 //!
-//! With pairs, a registration takes about 1,600 instructions.
+//! With pairs, a registration takes about 1,680 instructions.
 
 use std::hint::black_box;
 use std::process::ExitCode;
