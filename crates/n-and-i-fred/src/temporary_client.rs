@@ -1,4 +1,6 @@
-//! A temporary client, which opens a new connection without interrupting the service's client.
+//! Connects and closes a [temporary client](crate::FredRegistry#temporary-clients).
+
+mod cache;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,61 +12,62 @@ use fred::types::ConnectHandle;
 use fred::types::config::{ClusterDiscoveryPolicy, ServerConfig};
 use futures_util::FutureExt;
 
+pub(crate) use self::cache::TemporaryClientCache;
 use crate::connections::Connection;
 
 /// The lower bound of the connect timeout.
 const MIN_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A connected copy of a client. Dropping it closes its connections.
-pub(crate) struct Probe {
+/// A connected temporary client. Dropping it closes its connections.
+pub(crate) struct TemporaryClient {
     pub(crate) connection: Arc<Connection>,
     task: Option<ConnectHandle>,
 }
 
-/// Why a copy did not connect.
-pub(crate) enum ProbeError {
+/// Why a temporary client did not connect.
+pub(crate) enum ConnectError {
     /// The attempt timed out, as it does while the server stalls, or had no valid credentials.
     Inconclusive,
     /// The connection or its handshake was refused.
     Refused,
 }
 
-impl Probe {
+impl TemporaryClient {
     /// Connects with the configuration of `original`. Waits for a quarter of the group's interval.
     pub(crate) async fn connect(
         original: &Connection,
         interval: Duration,
-    ) -> Result<Self, ProbeError> {
+    ) -> Result<Self, ConnectError> {
         Self::connect_within(original, (interval / 4).max(MIN_CONNECT_TIMEOUT)).await
     }
 
     pub(crate) async fn connect_within(
         original: &Connection,
         limit: Duration,
-    ) -> Result<Self, ProbeError> {
-        let copy = copy_of(original.client());
+    ) -> Result<Self, ConnectError> {
+        let client = with_settings_of(original.client());
         let connecting = Box::pin(async move {
-            let connection = Arc::new(Connection::new(copy.clone()));
-            let probe = Self { connection, task: Some(copy.connect()) };
-            match tokio::time::timeout(limit, copy.wait_for_connect()).await {
-                Ok(Ok(())) => Ok(probe),
-                Ok(Err(error)) if is_refusal(&error) => Err(ProbeError::Refused),
-                _ => Err(ProbeError::Inconclusive),
+            let connection = Arc::new(Connection::new(client.clone()));
+            let temporary = Self { connection, task: Some(client.connect()) };
+            match tokio::time::timeout(limit, client.wait_for_connect()).await {
+                Ok(Ok(())) => Ok(temporary),
+                Ok(Err(error)) if is_refusal(&error) => Err(ConnectError::Refused),
+                _ => Err(ConnectError::Inconclusive),
             }
         });
-        original.runtime.run(connecting).await.unwrap_or(Err(ProbeError::Inconclusive))
+        original.runtime.run(connecting).await.unwrap_or(Err(ConnectError::Inconclusive))
     }
 }
 
-impl Drop for Probe {
+impl Drop for TemporaryClient {
     fn drop(&mut self) {
         let Some(task) = self.task.take() else { return };
         let client = self.connection.client().clone();
         self.connection.runtime.spawn(async move {
             // An abort skips fred's clean-up, so its task that refreshes credentials would keep the
-            // copy alive for ever. The first poll of `quit` ends that task. The rest of `quit`
-            // waits for a reply, which a silent server never sends. Keep this order: fred logs a
-            // warning if `quit` finds the connection's task gone.
+            // temporary client alive for ever. The first poll of `quit` ends that task. The rest of
+            // `quit` waits for a reply, which a silent server never sends. Keep this order: fred
+            // logs a warning if `quit` finds the connection's task gone.
             if !task.is_finished() {
                 client.quit().now_or_never();
             }
@@ -74,7 +77,7 @@ impl Drop for Probe {
 }
 
 /// Returns an unconnected client with the same settings.
-fn copy_of(client: &Client) -> Client {
+fn with_settings_of(client: &Client) -> Client {
     let mut config = client.client_config();
     // Otherwise fred sleeps for the policy's delay before its first attempt.
     config.fail_fast = true;
