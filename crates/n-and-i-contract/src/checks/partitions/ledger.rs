@@ -59,7 +59,10 @@ impl Ledger {
         {
             let both = partitions.intersection(&other.partitions);
             if !both.is_empty() {
-                return Err(format!("none of {both}, which worker {} has", other.worker));
+                return Err(format!(
+                    "no grant of partitions {both}, which worker {} still owns",
+                    other.worker
+                ));
             }
         }
         let expires = sent.saturating_add(self.lease_length);

@@ -91,7 +91,7 @@ async fn a_slow_answer_does_not_excuse_a_second_owner() {
     for check in [Check::Owners, Check::Returned, Check::Claims, Check::Concurrent, Check::HandOff]
     {
         let breach = only_breach(Fault::GivesTwice, check, "partitions").await;
-        assert!(breach.right.starts_with("none of 0, which worker "), "{breach}");
+        assert!(breach.right.starts_with("no grant of partitions 0, which worker "), "{breach}");
     }
 }
 
@@ -111,5 +111,5 @@ async fn a_slow_answer_does_not_excuse_a_broken_safety_rule() {
 #[tokio::test(start_paused = true)]
 async fn two_owners_are_reported_even_if_the_group_never_settles() {
     let breach = only_breach(Fault::Tired, Check::Workers, "pairs").await;
-    assert!(breach.right.starts_with("of two owners of one task"), "{breach}");
+    assert!(breach.right.starts_with("a task's next owner starts only after"), "{breach}");
 }
