@@ -19,6 +19,7 @@ mod drain;
 mod exec;
 #[cfg(unix)]
 mod help;
+mod help_width;
 #[cfg(unix)]
 mod inspect;
 #[cfg(unix)]
