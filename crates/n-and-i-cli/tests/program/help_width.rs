@@ -1,7 +1,7 @@
 //! The help on a terminal of 80 columns.
 //!
-//! clap wraps the descriptions of options well. But the text below them is laid out by hand, and
-//! clap breaks each line of it that is too long, even in a table or in the middle of an example.
+//! clap wraps the descriptions of options well, but the text below them has fixed line breaks.
+//! There clap breaks each line that is too long, even in a table or in the middle of an example.
 
 use crate::child::program;
 
