@@ -7,6 +7,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use super::postgres_server::{PostgresServer, program, run};
+use crate::isolation::assert_isolated;
 
 /// An empty database, in which the user `postgres` needs no password.
 ///
@@ -29,6 +30,7 @@ impl TestDatabase {
 
     /// Creates a database with a random name. It lasts as long as the server.
     pub fn create() -> Self {
+        assert_isolated();
         match env::var(Self::PORT_VARIABLE) {
             Ok(port) => {
                 Self::create_at(port.parse().expect("the shared server's port is a number"), None)

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use n_and_i_test_support::RedisServer;
+use n_and_i_test_support::{RedisServer, spawn};
 
 use super::scripted::{Store, Worker};
 use super::{assert_problems, look, report};
@@ -14,7 +14,7 @@ const PREFIXES: [&str; 6] = ["shop:", "shop eu:", "[prod]", "it's", r#"a\n"*?"#,
 fn paste(server: &RedisServer, line: &str) -> String {
     let mut command = Command::new("redis-cli");
     command.args(["-p", &server.port().to_string()]);
-    let mut client = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut client = spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
     writeln!(client.stdin.take().unwrap(), "{line}").unwrap();
     let output = client.wait_with_output().unwrap();
     String::from_utf8(output.stdout).unwrap().trim().to_owned()

@@ -1,10 +1,10 @@
 //! Programs that crash on their work: the crashes stay on one worker, and a broken release stalls.
 
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use n_and_i_test_support::{RedisServer, eventually};
+use n_and_i_test_support::{RedisServer, eventually, spawn};
 
 use super::count;
 use super::deployment::{Deployment, Pod, REPLICAS};
@@ -22,7 +22,8 @@ const SOCKET: [&str; 2] = ["--partitions=12", "--socket"];
 /// scripts at each start. Three starts must fit into `minReadySeconds`, even on a busy machine.
 static PYTHON: LazyLock<String> = LazyLock::new(|| {
     let script = "import sys; print(sys.executable, end='')";
-    let output = Command::new("python3").args(["-c", script]).output().unwrap();
+    let python = spawn(Command::new("python3").args(["-c", script]).stdout(Stdio::piped()));
+    let output = python.wait_with_output().unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap()
 });
