@@ -4,12 +4,14 @@
 
 mod balancing;
 mod http;
+mod mixed_pairs;
 mod moved_pairs;
 mod v0_1_0;
 mod v0_1_1;
 mod v0_1_10;
 mod v0_1_11;
 mod v0_1_12;
+mod v0_1_13;
 mod v0_1_2;
 mod v0_1_3;
 mod v0_1_5;

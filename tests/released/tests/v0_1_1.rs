@@ -3,10 +3,10 @@
 
 mod format_4;
 mod forwarding_header;
-mod programs;
+pub(crate) mod programs;
 mod replica;
 mod rolling_update;
 mod virtual_time;
 
 /// The binary with that release's programs, built with the current crates.
-const PROGRAMS: &str = env!("CARGO_BIN_EXE_programs-e2be5b0");
+pub(crate) const PROGRAMS: &str = env!("CARGO_BIN_EXE_programs-e2be5b0");

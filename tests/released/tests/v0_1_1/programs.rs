@@ -53,7 +53,7 @@ fn the_program_of_the_readme() {
 }
 
 /// Returns the jobs of `embedded-pairs`, each with its task.
-fn jobs(worker: usize, process: &Process) -> Vec<(u64, Tenure)> {
+pub(crate) fn jobs(worker: usize, process: &Process) -> Vec<(u64, Tenure)> {
     let parse = |line: &str| {
         let numbers: Vec<u64> = line.split(' ').map(|word| word.parse().unwrap()).collect();
         let [task, token, from, until] = numbers[..] else { panic!("job {line}") };
@@ -63,7 +63,7 @@ fn jobs(worker: usize, process: &Process) -> Vec<(u64, Tenure)> {
 }
 
 /// Waits until the processes have all pairs of a group of their size, and then for a job on each task.
-fn wait_for_pairs(processes: &[&Process]) {
+pub(crate) fn wait_for_pairs(processes: &[&Process]) {
     let count = processes.len();
     let expected: BTreeSet<_> = (0..count).map(|index| format!("pair {index} {count}")).collect();
     let latest_pair =
