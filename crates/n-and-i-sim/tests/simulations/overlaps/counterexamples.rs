@@ -1,5 +1,7 @@
 //! Cases that the solver of `tests/proof` has found against weaker timing rules, replayed on whole
 //! groups. Their faults must meet so exactly that the search does not find them.
+//!
+//! All but two give a task two owners in 0.1.13. Those two name the limit that they need.
 
 use super::case::ServerFault::{Failover, Flush, Slew, Step, StopReplication};
 use super::case::{Case, NEVER, Outage, Plan, ServerFault, Slow, turn};
@@ -164,7 +166,8 @@ fn opposite_steps_over_three_intervals_apart_give_no_task_two_owners() {
     assert_exclusive(workers, &[(106.56, Step(-1.76)), (106.56, Flush), (leap_at, Step(0.81))]);
 }
 
-/// The last member renews while the clock is behind.
+/// The last member renews while the clock is behind, so its previous registration must limit its
+/// drain deadline too.
 #[test]
 fn a_step_back_and_a_leap_two_intervals_later_give_no_task_two_owners() {
     let mut workers = members(31, GAP, 100.0, 110.0);
@@ -190,7 +193,8 @@ fn a_leap_and_a_failover_to_a_stale_replica_give_no_task_two_owners() {
     assert_exclusive(workers, &faults);
 }
 
-/// The lone owner's reply in interval 109 is so slow that its index lasts until the failover.
+/// The lone owner's reply in interval 109 is so slow that its index lasts until the failover. So a
+/// late reply must give no lease even with a valid index.
 #[test]
 fn a_step_back_and_a_failover_to_a_stale_replica_give_no_task_two_owners() {
     let owner = Plan::starting_at(100.5, 0.45).with_slow_reply(109.0, 0.44).frozen(110.9, 111.38);
