@@ -3,6 +3,7 @@
 mod cluster;
 mod database;
 mod failing_pooler;
+mod hosted_redis;
 mod port;
 mod postgres_server;
 mod proxy;
@@ -12,6 +13,7 @@ mod sentinel;
 pub use cluster::{RedisCluster, SlotMigration};
 pub use database::TestDatabase;
 pub use failing_pooler::{FailsAt, failing_pooler};
+pub use hosted_redis::HostedRedis;
 pub use port::Port;
 pub use postgres_server::PostgresServer;
 pub use proxy::FaultProxy;
