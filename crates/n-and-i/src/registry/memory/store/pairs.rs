@@ -4,3 +4,4 @@
 pub(super) mod counters;
 pub(super) mod expiry;
 pub(super) mod hand_offs;
+mod index_stamps;

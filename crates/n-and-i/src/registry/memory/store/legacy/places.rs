@@ -222,6 +222,7 @@ impl Places {
             stamp: group.stamp,
             previous: group.previous,
             counts,
+            hides_loss: false,
         })
     }
 

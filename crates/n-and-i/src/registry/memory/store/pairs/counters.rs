@@ -9,6 +9,7 @@ use n_and_i_core::{Reply, ServerTime, Stamp};
 
 use super::expiry::{interval_at, kept_until};
 use super::hand_offs::LatestIntervals;
+use super::index_stamps::IndexStamps;
 use crate::config::Terms;
 use crate::registry::IdempotencyKey;
 
@@ -21,6 +22,10 @@ pub struct Counters {
     /// The index that each idempotency key got under the guard's stamp, sorted by key. A worker
     /// that retries sends the same key, and gets the same index instead of being counted twice.
     receipts: Vec<(IdempotencyKey, u32)>,
+    /// Empty unless the server hides data loss.
+    index_stamps: IndexStamps,
+    /// On such a server: the latest interval out of which the clock has stepped back.
+    clock_peak: Option<u64>,
 }
 
 /// The key that counts one interval's registrations.
@@ -44,7 +49,8 @@ struct GuardKey {
     /// The stamp of the interval before, unless its counter may have lost writes.
     previous: Option<Stamp>,
     /// The server's id at the interval's first registration. A failover or a restart changes it.
-    server: u64,
+    /// `None` if the server hides data loss.
+    server: Option<u64>,
     expires: ServerTime,
 }
 
@@ -65,7 +71,21 @@ impl Counters {
     pub(crate) fn register(
         &mut self,
         at: ServerTime,
-        server: u64,
+        server: Option<u64>,
+        terms: Terms,
+        stamp: Stamp,
+        key: Option<IdempotencyKey>,
+    ) -> Reply {
+        let reply = self.count(at, server, terms, stamp, key);
+        let hides_loss = self.guard.is_some_and(|guard| guard.server.is_none());
+        if hides_loss { self.index_stamps.restamp(reply, stamp, key) } else { reply }
+    }
+
+    /// Does the work of [`register`](Self::register), and replies with the counters' stamps.
+    fn count(
+        &mut self,
+        at: ServerTime,
+        server: Option<u64>,
         terms: Terms,
         stamp: Stamp,
         key: Option<IdempotencyKey>,
@@ -81,6 +101,12 @@ impl Counters {
             let (_, index) = self.receipts[position];
             return guard.reply(index, at);
         }
+        if let Some(guard) = guard
+            && guard.interval > interval
+            && server.is_none()
+        {
+            self.clock_peak = self.clock_peak.max(Some(guard.interval));
+        }
         let mut next = match current {
             Some(guard) => guard,
             None => self.opened(guard, interval, at, server, terms),
@@ -95,6 +121,16 @@ impl Counters {
             self.receipts.clear();
             next.expires = kept_until(at, terms);
             self.set_expiry(interval, next.expires);
+        }
+        if next.server.is_none() {
+            // A rollback can bring voided indices back, so the new ones must not renew a lease.
+            if value <= next.count {
+                next.previous = None;
+            }
+            // Here each registration renews both keys, and the counter lives one interval longer.
+            next.expires = kept_until(at, terms);
+            let longer = next.expires.as_micros().saturating_add(terms.interval_millis() * 1_000);
+            self.set_expiry(interval, ServerTime::from_micros(longer));
         }
         next.count = value;
         self.guard = Some(next);
@@ -119,7 +155,7 @@ impl Counters {
         guard: Option<GuardKey>,
         interval: u64,
         at: ServerTime,
-        server: u64,
+        server: Option<u64>,
         terms: Terms,
     ) -> GuardKey {
         let replicas = interval.checked_sub(1).and_then(|before| self.value(before, at));
@@ -130,6 +166,7 @@ impl Counters {
             guard.interval.checked_add(1) == Some(interval)
                 && guard.server == server
                 && replicas.is_some_and(|replicas| replicas >= guard.count)
+                && (server.is_some() || self.survives_rollback(guard, replicas))
         });
         GuardKey {
             terms,
@@ -141,6 +178,14 @@ impl Counters {
             server,
             expires: at,
         }
+    }
+
+    /// Returns whether the guard's interval may make pairs with this closing count, on a server that
+    /// hides data loss. The count must equal one that has made pairs just before, and the next
+    /// interval must not have been open already.
+    fn survives_rollback(&self, guard: &GuardKey, closing: Option<u32>) -> bool {
+        let is_count_steady = guard.previous.is_none() || closing == guard.replicas;
+        is_count_steady && self.clock_peak != Some(guard.interval + 1)
     }
 
     /// Increments the counter of the interval that contains `at`, and returns the new value. A new
@@ -182,14 +227,17 @@ impl Counters {
     /// Returns the stamps and counts by which a hand-off decides whether a leaving worker's index
     /// can still pass to a successor. Returns `None` after a failover or restart, which may have
     /// lost the record that another worker took the index.
-    pub(crate) fn snapshot(&self, server: u64) -> Option<LatestIntervals> {
-        let guard = self.guard.filter(|guard| guard.server == server)?;
-        let counts = [guard.count, guard.replicas.unwrap_or(0)];
+    pub(crate) fn snapshot(&self, at: ServerTime, server: Option<u64>) -> Option<LatestIntervals> {
+        let guard = self.guard.filter(|guard| guard.server.is_none() || guard.server == server)?;
+        // The guard's copy misses a worker of another implementation that came after our last one.
+        let count = self.value(guard.interval, at).unwrap_or(0).max(guard.count);
+        let counts = [count, guard.replicas.unwrap_or(0)];
         Some(LatestIntervals {
             interval: guard.interval,
             stamp: guard.stamp,
             previous: guard.previous,
             counts,
+            hides_loss: guard.server.is_none(),
         })
     }
 

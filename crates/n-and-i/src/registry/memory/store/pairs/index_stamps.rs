@@ -1,0 +1,63 @@
+//! The stamps of single indices, on a server that hides data loss.
+//!
+//! This models `scripts/pairs/register/index-stamps.lua`, which explains the rule.
+
+use n_and_i_core::{Reply, Stamp};
+
+use crate::registry::IdempotencyKey;
+
+/// The index stamps of the open counter and of the one before.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub(super) struct IndexStamps {
+    issued: Vec<Issued>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct Issued {
+    counter: Stamp,
+    index: u32,
+    stamp: Stamp,
+    /// The key whose receipt has this index. The key's next registration overwrites that receipt.
+    key: Option<IdempotencyKey>,
+}
+
+impl IndexStamps {
+    /// Returns `reply` with index stamps in place of the counters' stamps. Unless the request is a
+    /// repeat, its index gets a stamp that is derived from `random`.
+    pub(super) fn restamp(
+        &mut self,
+        mut reply: Reply,
+        random: Stamp,
+        key: Option<IdempotencyKey>,
+    ) -> Reply {
+        let open = reply.stamp;
+        let closed = reply.previous_stamp;
+        self.issued.retain(|issued| issued.counter == open || Some(issued.counter) == closed);
+
+        // Without a receipt from the closed interval, guess that the worker had the same index.
+        let mut previous_index = reply.index;
+        let receipt = self.issued.iter_mut().find(|issued| key.is_some() && issued.key == key);
+        if let Some(receipt) = receipt
+            && Some(receipt.counter) == closed
+        {
+            previous_index = receipt.index;
+            receipt.key = None;
+        }
+        reply.previous_stamp = closed.and_then(|closed| self.find(closed, previous_index));
+
+        let index = reply.index;
+        reply.stamp = self.find(open, index).unwrap_or_else(|| {
+            // The count replaces the first 32 bits.
+            let count = u128::from(index) + 1;
+            let stamp = Stamp::from_u128((count << 96) | (random.as_u128() & (u128::MAX >> 32)));
+            self.issued.push(Issued { counter: open, index, stamp, key });
+            stamp
+        });
+        reply
+    }
+
+    fn find(&self, counter: Stamp, index: u32) -> Option<Stamp> {
+        let is_wanted = |issued: &&Issued| issued.counter == counter && issued.index == index;
+        self.issued.iter().find(is_wanted).map(|issued| issued.stamp)
+    }
+}
