@@ -6,10 +6,15 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a number"))
 }
 
+/// Whether `SCALE` or `SEED` is set.
+pub(crate) fn is_long_run() -> bool {
+    number("SCALE").is_some() || number("SEED").is_some()
+}
+
 /// Returns `full` if `SEARCHES=1`, `SCALE` or `SEED` is set, and otherwise `short`.
 pub(crate) fn short_or_full<T>(short: T, full: T) -> T {
     let is_search = std::env::var("SEARCHES").is_ok_and(|value| value == "1");
-    if is_search || number("SCALE").is_some() || number("SEED").is_some() { full } else { short }
+    if is_search || is_long_run() { full } else { short }
 }
 
 /// Returns a fortieth of `count` seeds, and at least one. `SEARCHES=1` selects all of them,

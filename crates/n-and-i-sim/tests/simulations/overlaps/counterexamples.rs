@@ -6,27 +6,13 @@
 use super::case::ServerFault::{Failover, Flush, Slew, Step, StopReplication};
 use super::case::{Case, NEVER, Outage, Plan, ServerFault, Slow, turn};
 use super::group;
-use super::worker::Rules;
+use super::rules::Rules;
 
 const GAP: f64 = 0.15;
 /// The most drift that the protocol tolerates at that gap.
 const DRIFT: f64 = GAP / 10.0;
 
 impl Plan {
-    /// Returns a worker without faults.
-    fn starting_at(starts: f64, gap: f64) -> Self {
-        Self {
-            starts,
-            leaves: NEVER,
-            gap,
-            is_standby: false,
-            speed: 1.0,
-            outage: (NEVER, NEVER),
-            outage_kind: Outage::RequestsTimeOut,
-            slow: Vec::new(),
-        }
-    }
-
     fn cut_off_at(self, time: f64) -> Self {
         Self { outage: (time, NEVER), outage_kind: Outage::RequestsTimeOut, ..self }
     }
@@ -187,7 +173,7 @@ fn a_leap_and_a_failover_to_a_stale_replica_give_no_task_two_owners() {
     let faults = [
         (109.19, Step(1.44)),
         (109.21, StopReplication),
-        (110.81, Failover),
+        (110.81, Failover(109.21)),
         (110.81, Step(-1.44)),
     ];
     assert_exclusive(workers, &faults);
@@ -202,6 +188,6 @@ fn a_step_back_and_a_failover_to_a_stale_replica_give_no_task_two_owners() {
     let mut workers = vec![owner, rival];
     workers.extend(visitors(1, 110.000_5, 0.3));
     workers.extend(visitors(10, 110.004, 0.3));
-    let faults = [(110.001, StopReplication), (110.002, Step(-1.01)), (111.37, Failover)];
+    let faults = [(110.001, StopReplication), (110.002, Step(-1.01)), (111.37, Failover(110.001))];
     assert_exclusive(workers, &faults);
 }

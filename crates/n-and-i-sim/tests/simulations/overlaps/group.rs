@@ -2,10 +2,11 @@
 
 use n_and_i_core::Failure;
 
-use super::case::{Case, Outage, ServerFault};
+use super::case::{Case, NEVER, Outage, ServerFault};
 use super::claims::Claims;
+use super::rules::Rules;
 use super::server::{Answer, Request, Server};
-use super::worker::{Input, Rules, Worker};
+use super::worker::{Input, Worker};
 
 /// How long the jobs of a leaving worker take to end.
 const DRAIN: f64 = 0.02;
@@ -56,7 +57,7 @@ impl Group {
             workers: Vec::new(),
             timers: Vec::new(),
             events: Vec::new(),
-            server: Server::new(),
+            server: Server::new(rules),
             claims: Claims::new(),
         };
         for (index, plan) in case.workers.iter().enumerate() {
@@ -116,19 +117,26 @@ impl Group {
 
     fn send(&mut self, now: f64, index: usize, request: Request) {
         let worker = &mut self.workers[index];
-        match (worker.plan.outage_at(now), request) {
-            (None, _) => {
+        let failure = match worker.plan.outage_at(now) {
+            None => {
                 let (outward, inward) = worker.delays(now);
                 self.schedule(now + outward, Event::Arrival { worker: index, request, inward });
+                return;
             }
-            (
-                Some(Outage::RequestsFail),
-                Request::Register { attempt, .. } | Request::HandOff { attempt, .. },
-            ) => {
-                let failure = Input::Answer(attempt, Answer::Failed(Failure::NotExecuted));
-                self.schedule(now + 0.000_1, Event::Input(index, failure));
+            Some(Outage::RequestsTimeOut | Outage::ProcessFreezes) => return,
+            Some(Outage::RequestsFail) => Failure::NotExecuted,
+            Some(Outage::RepliesAreLost) => {
+                let has_key = worker.plan.has_key;
+                // A slow request may arrive after its own repeat.
+                let (outward, _) = worker.delays(now);
+                let arrival = Event::Arrival { worker: index, request, inward: NEVER };
+                self.schedule(now + outward, arrival);
+                if has_key { Failure::Repeatable } else { Failure::Unknown }
             }
-            _ => {}
+        };
+        if let Some(attempt) = request.attempt() {
+            let failure = Input::Answer(attempt, Answer::Failed(failure));
+            self.schedule(now + 0.000_1, Event::Input(index, failure));
         }
     }
 }
