@@ -1,10 +1,11 @@
-//! Tests of membership changes on a healthy server: workers join, are replaced, leave and crash.
+//! Tests of membership changes in which workers join, are replaced, leave and crash.
 
 use std::thread;
 
 use n_and_i::Config;
-use n_and_i_test_support::{Members, Sharing, eventually};
+use n_and_i_test_support::{HostedRedis, Members, Sharing, eventually};
 
+use crate::endpoint::Endpoint;
 use crate::executor::{Executor, Token};
 use crate::one_server::OneServer;
 use crate::registry::AnyRegistry;
@@ -21,11 +22,11 @@ struct Group<S: Sharing> {
 
 impl<S: Sharing> Group<S> {
     /// Returns an empty group. Workers that join use the subjects in turn.
-    fn new(config: &Config<S>, subjects: &[Subject], site: Option<&OneServer>) -> Self {
+    fn new(config: &Config<S>, subjects: &[Subject], endpoint: Option<&Endpoint>) -> Self {
         let start = |subject: &Subject| {
             let executor = Executor::start(subject.runtime);
-            let registry = match site {
-                Some(site) => subject.connect(&site.endpoint, &executor),
+            let registry = match endpoint {
+                Some(endpoint) => subject.connect(endpoint, &executor),
                 None => AnyRegistry::new(n_and_i::MemoryRegistry::new()),
             };
             (*subject, registry, executor)
@@ -53,10 +54,15 @@ impl<S: Sharing> Group<S> {
     fn replace(&mut self) {
         // A new worker stands by only if the group has been stable for some intervals.
         thread::sleep(3 * self.config.group().interval());
+        self.succeed(1);
+    }
+
+    /// Starts a worker, and stops `predecessor` once the new one is ready.
+    fn succeed(&mut self, predecessor: usize) {
         self.join();
         let successor = self.members.handle(self.tokens.len() - 1);
         eventually("the successor is ready", || successor.status().is_ready.then_some(()));
-        self.members.leave(1);
+        self.members.leave(predecessor);
     }
 
     /// Shuts the first worker down gracefully.
@@ -85,7 +91,7 @@ impl<S: Sharing> Group<S> {
 /// each, the running workers must own all tasks.
 pub(crate) fn alone<S: Sharing>(config: &Config<S>, subject: &Subject) {
     let site = (subject.client != Client::Memory).then(|| OneServer::new(&[]));
-    let mut group = Group::new(config, &[*subject], site.as_ref());
+    let mut group = Group::new(config, &[*subject], site.as_ref().map(|site| &site.endpoint));
     for change in [Group::start, Group::join, Group::replace, Group::leave, Group::crash] {
         change(&mut group);
         group.settles();
@@ -96,7 +102,7 @@ pub(crate) fn alone<S: Sharing>(config: &Config<S>, subject: &Subject) {
 /// through a join, a crash and a restart of the server.
 pub(crate) fn together<S: Sharing>(config: &Config<S>, subjects: &[Subject]) {
     let mut site = OneServer::new(&[]);
-    let mut group = Group::new(config, subjects, Some(&site));
+    let mut group = Group::new(config, subjects, Some(&site.endpoint));
     for _ in subjects {
         group.join();
     }
@@ -110,5 +116,24 @@ pub(crate) fn together<S: Sharing>(config: &Config<S>, subjects: &[Subject]) {
         group.members.idle(worker);
     }
     site.server.restart();
+    group.settles();
+}
+
+/// Replaces all workers on a server that hides data loss. One failover loses writes in the middle of
+/// that rollout, and another while the group is steady.
+pub(crate) fn with_hidden_loss(config: &Config, subject: &Subject) {
+    let mut service = HostedRedis::start();
+    let mut group = Group::new(config, &[*subject], Some(&Endpoint::tcp(service.port())));
+    group.start();
+    group.settles();
+    group.succeed(0);
+    group.settles();
+    group.succeed(1);
+    service.fail_over(config.group().name());
+    group.succeed(2);
+    group.settles();
+    service.fail_over(config.group().name());
+    // The newcomer may get a lost index. It also makes all workers earn new leases.
+    group.join();
     group.settles();
 }

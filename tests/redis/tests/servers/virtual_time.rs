@@ -4,7 +4,7 @@
 use n_and_i::scripts::{self, Call};
 use n_and_i::{Group, Reply, Request, Stamp};
 use n_and_i_test_support::RedisServer;
-use redis::Connection;
+use redis::{Connection, RedisResult};
 
 /// When a test begins, in microseconds. Every interval in these tests has a boundary here.
 pub(crate) const START: u64 = 1_800_000_000_000_000;
@@ -42,10 +42,20 @@ local redis = setmetatable(
 
 /// Runs `script` with the call's key and arguments, at a time in microseconds.
 pub(crate) fn eval(connection: &mut Connection, script: &str, call: &Call, at: u64) -> String {
+    try_eval(connection, script, call, at).unwrap()
+}
+
+/// Like [`eval`], for a script that may fail.
+pub(crate) fn try_eval(
+    connection: &mut Connection,
+    script: &str,
+    call: &Call,
+    at: u64,
+) -> RedisResult<String> {
     let mut eval = redis::cmd("EVAL");
     eval.arg(format!("{PRELUDE}{script}"));
     eval.arg(3).arg(&call.key).arg(at / 1_000_000).arg(at % 1_000_000);
-    eval.arg(&call.arguments).query(connection).unwrap()
+    eval.arg(&call.arguments).query(connection)
 }
 
 /// Returns the time that lies this many of the group's intervals after [`START`].
@@ -78,5 +88,28 @@ impl Newcomers {
     pub(crate) fn register_in_next_interval(&mut self, server: &RedisServer) -> Reply {
         self.intervals += 1;
         self.register(server)
+    }
+}
+
+/// A copy of a server's keys, including their virtual expiry times.
+#[derive(Default)]
+pub(crate) struct Replica(Vec<(String, Vec<u8>)>);
+
+impl Replica {
+    pub(crate) fn of(connection: &mut Connection) -> Self {
+        let keys: Vec<String> = redis::cmd("KEYS").arg("*").query(connection).unwrap();
+        let dump = |key| {
+            let value = redis::cmd("DUMP").arg(&key).query(connection).unwrap();
+            (key, value)
+        };
+        Self(keys.into_iter().map(dump).collect())
+    }
+
+    /// Replaces all of the server's keys by the copy.
+    pub(crate) fn restore(&self, connection: &mut Connection) {
+        redis::cmd("FLUSHALL").exec(connection).unwrap();
+        for (key, value) in &self.0 {
+            redis::cmd("RESTORE").arg(key).arg(0).arg(value).exec(connection).unwrap();
+        }
     }
 }
