@@ -62,7 +62,7 @@ fn report(url: &str, more: &[&str]) -> Value {
 
 /// Inspects the group x until it is settled. A worker that a stall makes late is a finding of its
 /// own, so a single look cannot tell which findings a healthy group has.
-fn settled_report(url: &str, more: &[&str]) -> Value {
+pub(crate) fn settled_report(url: &str, more: &[&str]) -> Value {
     eventually("the group is settled", || {
         Some(report(url, more)).filter(|report| report["state"] == "settled")
     })

@@ -86,6 +86,26 @@ fn with_pairs_the_status_line_is_derived_from_the_counters() {
 }
 
 #[test]
+#[ignore = "long run in real time"]
+fn a_count_that_changes_in_every_second_interval_is_a_finding_if_the_server_hides_data_loss() {
+    const SCRIPT: &str = "
+        local open = math.floor(redis.call('TIME')[1] * 2)
+        for interval = open - 3, open + 1000 do
+            redis.call('SET', '{x}:' .. interval, interval % 4 < 2 and 2 or 3, 'PX', 900000)
+        end
+        redis.call('SET', KEYS[1], 'counters 2 0000000500 - 2 1f a0 ' .. open, 'PX', 900000)";
+    let server = RedisServer::start_without_id();
+    server.command::<()>(&["EVAL", SCRIPT, "1", "{x}:guard"]);
+    let seen = eventually("no stall interrupts the history", || {
+        let seen = report(&server.url(), &["--intervals", "6"]);
+        (seen["closed"].as_array()?.len() >= 8).then_some(seen)
+    });
+    assert_eq!(seen["state"], "flapping");
+    assert_problems(&seen, &["keeps going up and down: no task has had an owner"]);
+    assert_ne!(report(&server.url(), &[])["state"], "settled");
+}
+
+#[test]
 fn with_pairs_owner_of_reports_the_index_of_the_owner() {
     let server = RedisServer::start();
     write_group(&server, None, ["3", "3"]);
