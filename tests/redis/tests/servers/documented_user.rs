@@ -1,5 +1,7 @@
 //! The manual's Redis user suffices for the operations in which both ways of sharing meet.
 
+use std::collections::HashMap;
+
 use n_and_i::{Config, Registry};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{Group, RedisServer, Sharing, eventually_async, quick_pairs};
@@ -31,10 +33,10 @@ fn alone<S: Sharing>(registry: impl Registry, config: &Config<S>) -> Group<S> {
 async fn works<S: Sharing>(group: &Group<S>, server: &RedisServer) {
     eventually_async("the worker owns its tasks", || {
         let lease = group.lease(0);
-        for denial in server.command::<Vec<redis::Value>>(&["ACL", "LOG"]) {
+        for mut denial in server.command::<Vec<HashMap<String, redis::Value>>>(&["ACL", "LOG"]) {
+            let denied: String = redis::from_redis_value(denial.remove("object").unwrap()).unwrap();
             // The scripts can do without UNLINK, and the client without CLIENT SETINFO.
-            let denial = format!("{denial:?}");
-            assert!(denial.contains("unlink") || denial.contains("client|setinfo"), "{denial}");
+            assert!(denied == "unlink" || denied.starts_with("client"), "{denied} is denied");
         }
         lease
     })
