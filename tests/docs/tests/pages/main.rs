@@ -3,7 +3,6 @@
 mod address;
 #[cfg(feature = "alerts")]
 mod alerts;
-mod core_loop;
 mod exporters;
 mod fencing;
 mod jobs;
