@@ -1,5 +1,6 @@
 //! `with_token` adapts code that takes a `CancellationToken` to each of the four loops.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 
@@ -169,4 +170,38 @@ async fn a_spawned_child_stops_if_the_work_is_dropped_after_a_freeze() {
         assert_eq!(service.steps()[..3], ["starts", "child stops", "starts"]);
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_start_of_the_work_gets_the_current_pair() {
+    let page = include_str!("../../../../../docs/guides/existing-service.md");
+    assert!(page.contains("|token| your_work(lease.i(), lease.n(), token)"));
+
+    let server = Server::new();
+    let running = Mutex::new(BTreeSet::new());
+    let your_work = async |i: i64, n: i64, token: CancellationToken| {
+        running.lock().unwrap().insert((i, n));
+        token.cancelled().await;
+        running.lock().unwrap().remove(&(i, n));
+        Outcome::Ok(())
+    };
+    let worker = async |delay| {
+        pass(delay).await;
+        let peers = join(server.link(), pairs("feeds"));
+        let work = peers.run(async |lease| {
+            with_token(lease.ended(), |token| your_work(lease.i(), lease.n(), token)).await
+        });
+        work.await
+    };
+    let check = async {
+        pass(50.0).await;
+        assert_eq!(*running.lock().unwrap(), [(0, 1)].into());
+        pass(60.0).await;
+        assert_eq!(*running.lock().unwrap(), [(0, 2), (1, 2)].into());
+    };
+    tokio::select! {
+        () = check => {}
+        ended = worker(0.0) => panic!("the first worker ended: {ended:?}"),
+        ended = worker(60.0) => panic!("the second worker ended: {ended:?}"),
+    }
 }
