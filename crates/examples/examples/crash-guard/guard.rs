@@ -26,7 +26,7 @@
 //!   marked, or a memory leak that other tasks tip over the limit.
 //! - It does not see a crash in a destructor that runs when a task is cancelled.
 //! - It can hold back an innocent task that computes nearly all the time, or when memory is short
-//!   overall. In trials, one of four such groups did not recover.
+//!   overall. Such a group may not recover by itself.
 //! - It identifies a key by its `Debug` text, which must be the same in each process. A key whose
 //!   text has 1,024 bytes or more is not guarded.
 
