@@ -131,7 +131,8 @@ fn the_trace_has_every_fault_and_agrees_with_the_partitions_that_consumers_see()
     }
 }
 
-/// Asserts that a worker's gains and losses add up to what its consumer sees, and at last to nothing.
+/// Asserts that a worker's gains and losses add up to what its consumer sees, and to nothing
+/// once the worker is gone.
 fn replay_gains_and_losses(trace: &str) {
     let mut workers = BTreeMap::<&str, PartitionSet>::new();
     let parse = |list: &str| list.trim_end_matches(',').parse::<PartitionSet>().unwrap();
