@@ -2,6 +2,7 @@
 //! cluster.
 
 mod cluster;
+mod hang_ups;
 mod parameters;
 mod postgres;
 mod sentinels;

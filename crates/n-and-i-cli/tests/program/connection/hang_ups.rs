@@ -1,0 +1,66 @@
+//! A Redis that gives its reason for refusing a new connection, and hangs up.
+
+use std::io::Write;
+use std::net::TcpListener;
+use std::thread;
+
+use n_and_i_test_support::RedisServer;
+
+use super::worker;
+use crate::child::Program;
+
+/// Imitates a Redis in protected mode, and returns its port. A real one accepts local clients.
+/// The thread ends with the process.
+fn start_protected_server() -> u16 {
+    let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
+    let port = listener.local_addr().unwrap().port();
+    thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            _ = client.write_all(b"-DENIED Redis is running in protected mode\r\n");
+        }
+    });
+    port
+}
+
+/// Returns URLs for which the client begins its handshake with different commands.
+fn urls(port: u16) -> [String; 4] {
+    [
+        format!("redis://127.0.0.1:{port}"),
+        format!("redis://127.0.0.1:{port}/1"),
+        format!("redis://:sesame@127.0.0.1:{port}"),
+        format!("redis://127.0.0.1:{port}?protocol=resp3"),
+    ]
+}
+
+fn assert_inspect_reports(port: u16, cause: &str, remedy: &str) {
+    for url in urls(port) {
+        for subject in ["--name=x", "--list"] {
+            let mut inspect = Program::start(&["inspect", subject, "--json", "--redis", &url]);
+            assert_eq!(inspect.end().code(), Some(1));
+            let output = [inspect.stdout(), inspect.stderr()].concat().join("\n");
+            assert!(output.contains(cause) && output.contains(remedy), "{subject} {url}: {output}");
+        }
+    }
+}
+
+#[test]
+fn inspect_names_protected_mode() {
+    assert_inspect_reports(start_protected_server(), "protected mode", "give the default user");
+}
+
+#[test]
+fn inspect_names_the_limit_of_clients() {
+    let server = RedisServer::start();
+    let mut only_client = server.client().get_connection().unwrap();
+    redis::cmd("CONFIG").arg(&["SET", "maxclients", "1"]).exec(&mut only_client).unwrap();
+    assert_inspect_reports(server.port(), "max number of clients", "raise maxclients");
+}
+
+#[test]
+fn exec_names_protected_mode_and_exits() {
+    for url in urls(start_protected_server()) {
+        let mut worker = Program::run(&mut worker(&["--redis", &url]));
+        assert_eq!(worker.end().code(), Some(1), "{url}");
+        worker.wait_for_error("protected mode");
+    }
+}
