@@ -13,7 +13,7 @@ use tokio::runtime::Builder;
 
 /// The default for Tokio's threads.
 const STACK_SIZE: usize = 2 * 1024 * 1024;
-const JOB_SIZE: usize = 128 * 1024;
+const JOB_SIZE: usize = 256 * 1024;
 
 /// Holds a large buffer across an `await`, and then shuts the worker down.
 #[allow(clippy::large_stack_arrays, reason = "the size is the subject")]
