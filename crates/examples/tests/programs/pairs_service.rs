@@ -1,5 +1,7 @@
 //! The whole service with pairs, on a real Redis.
 
+use std::io::Write;
+use std::net::TcpStream;
 use std::process::Command;
 
 use n_and_i_test_support::{Ledger, Port, Process, RedisServer, eventually, example};
@@ -107,4 +109,17 @@ fn a_pod_is_not_ready_until_it_can_register() {
 
     server.command::<()>(&["ACL", "SETUSER", "default", "allkeys"]);
     eventually("it is ready", || pod.status("/ready").filter(|&status| status == 200));
+}
+
+#[test]
+#[ignore = "long run in real time"]
+fn a_stalled_request_does_not_keep_the_process_alive_after_its_worker() {
+    let server = RedisServer::start();
+    let mut pod = Pod::start(&server);
+    let mut client = eventually("it listens", || TcpStream::connect(address(&pod.http)).ok());
+    client.write_all(b"GET /pair HTTP/1.1\r\n").unwrap();
+    eventually("it is ready", || pod.status("/ready").filter(|&status| status == 200));
+
+    pod.process.signal(Signal::TERM);
+    assert!(pod.process.end().success());
 }
