@@ -16,7 +16,8 @@ fn up_to_fifty_workers_have_their_final_pairs_after_four_intervals() {
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn check_start(count: i64) {
     let registry = TestRegistry::new();
-    let mut workers = Vec::from_iter((0..count).map(|_| registry.discover(pairs("new")).unwrap()));
+    let mut workers: Vec<_> =
+        (0..count).map(|_| registry.discover(pairs("new")).unwrap()).collect();
     pass(20.0).await;
     let mut leases = Vec::new();
     for peers in &mut workers {
