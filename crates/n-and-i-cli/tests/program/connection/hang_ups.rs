@@ -4,10 +4,12 @@ use std::io::Write;
 use std::net::TcpListener;
 use std::thread;
 
-use n_and_i_test_support::RedisServer;
+use n_and_i_test_support::{FaultProxy, RedisServer};
 
 use super::worker;
 use crate::child::Program;
+
+const PROTECTED: &str = "server is in protected mode";
 
 /// Imitates a Redis in protected mode, and returns its port. A real one accepts local clients.
 /// The thread ends with the process.
@@ -56,11 +58,22 @@ fn inspect_names_the_limit_of_clients() {
     assert_inspect_reports(server.port(), "max number of clients", "raise maxclients");
 }
 
+/// A set-up script may start Redis, and give it a password a moment later.
 #[test]
-fn exec_names_protected_mode_and_exits() {
+fn exec_names_protected_mode_and_works_once_that_has_ended() {
+    let server = RedisServer::start();
+    let proxy = FaultProxy::start(start_protected_server());
+    let url = format!("redis://127.0.0.1:{}", proxy.port());
+    let worker = Program::run(&mut worker(&["--redis", &url]));
+    let warning = worker.wait_for_error(PROTECTED);
+    assert!(warning.contains("give the default user"), "{warning}");
+    proxy.redirect(server.port());
+    worker.wait_for("working");
+}
+
+#[test]
+fn exec_names_protected_mode_with_each_handshake() {
     for url in urls(start_protected_server()) {
-        let mut worker = Program::run(&mut worker(&["--redis", &url]));
-        assert_eq!(worker.end().code(), Some(1), "{url}");
-        worker.wait_for_error("protected mode");
+        Program::run(&mut worker(&["--redis", &url])).wait_for_error(PROTECTED);
     }
 }
