@@ -6,7 +6,7 @@ use std::thread;
 
 use n_and_i_test_support::{FaultProxy, RedisServer};
 
-use super::worker;
+use super::{run, worker};
 use crate::child::Program;
 
 const PROTECTED: &str = "server is in protected mode";
@@ -56,6 +56,16 @@ fn inspect_names_the_limit_of_clients() {
     let mut only_client = server.client().get_connection().unwrap();
     redis::cmd("CONFIG").arg(&["SET", "maxclients", "1"]).exec(&mut only_client).unwrap();
     assert_inspect_reports(server.port(), "max number of clients", "raise maxclients");
+}
+
+/// That is how a full Redis behaves on a port with TLS.
+#[test]
+fn inspect_suggests_the_limit_of_clients_after_a_hang_up_without_a_reason() {
+    let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
+    let url = format!("--redis=redis://{}", listener.local_addr().unwrap());
+    thread::spawn(move || listener.incoming().for_each(drop));
+    let (_, output) = run("inspect", &[&url]);
+    assert!(output.contains("maxclients"), "{output}");
 }
 
 /// A set-up script may start Redis, and give it a password a moment later.
