@@ -9,7 +9,8 @@ use n_and_i_test_support::{FaultProxy, Ledger, Processes, RedisServer, eventuall
 use crate::v0_1_1::PROGRAMS;
 use crate::v0_1_1::programs::{jobs, wait_for_pairs};
 
-const INTERVAL_MILLIS: i64 = 1_500;
+/// The program exits with an error if the machine stalls for half of that while it leaves.
+const INTERVAL_MILLIS: i64 = 4_000;
 
 /// Starts a worker, which stands by if the group is running.
 fn start(group: &mut Processes, programs: &str, proxy: &FaultProxy) {
@@ -54,7 +55,7 @@ fn tasks_stay_exclusive_through_a_rollout_a_rollback_and_clock_steps() {
     start(&mut group, &released, &proxy);
     settle(&group);
 
-    // In the rollout, a small step back pauses the released worker while the current one renews.
+    // In the rollout, the clock steps back by so little that only the released rule ends a lease.
     replace_oldest(&mut group, PROGRAMS);
     step_clock(&group, &proxy, -INTERVAL_MILLIS / 5);
     replace_oldest(&mut group, PROGRAMS);

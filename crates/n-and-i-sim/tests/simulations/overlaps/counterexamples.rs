@@ -179,8 +179,8 @@ fn a_leap_and_a_failover_to_a_stale_replica_give_no_task_two_owners() {
     assert_exclusive(workers, &faults);
 }
 
-/// The lone owner's reply in interval 109 is so slow that its index lasts until the failover. So a
-/// late reply must give no lease even with a valid index.
+/// The lone owner's reply in interval 109 is so slow that its index lasts until the failover. So its
+/// late reply must give no lease, or the rival's slow reply must not count towards its wait.
 #[test]
 fn a_step_back_and_a_failover_to_a_stale_replica_give_no_task_two_owners() {
     let owner = Plan::starting_at(100.5, 0.45).with_slow_reply(109.0, 0.44).frozen(110.9, 111.38);
