@@ -27,7 +27,7 @@ pub(super) const VIEW: Script = Script {
         include_str!("view/read.lua"),
         include_str!("view/main.lua")
     ),
-    sha1: "6e64f60e9931a2c1f3f9a96672ee77ba41ed71f0",
+    sha1: "da2cea1e62a17e0fba3e2907e6b60fd36447fbb8",
 };
 
 /// Builds the calls for one [`ViewRequest`] and parses their replies, without I/O. A script blocks

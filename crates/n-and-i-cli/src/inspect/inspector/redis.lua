@@ -62,7 +62,7 @@ elseif guard then
   for _, name in ipairs({ 'refused', 'places' }) do
     for _, said in ipairs(ask('HGETALL', tag .. name) or {}) do
       local last, terms = string.match(said, name == 'refused' and '^(%d+) (%d.*) %S+$' or '^(%d+) refused (%d.*) %S+$')
-      if last and now - last < 2 * (length + string.sub(terms, 1, 10) * 1000) then
+      if last and now - last < 2 * (length + tonumber(string.sub(terms, 1, 10)) * 1000) then
         strangers[#strangers + 1] = terms
       end
       local since, waits = string.match(said, '^(%d+) waits %d+ (%S+)$')

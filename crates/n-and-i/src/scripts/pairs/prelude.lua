@@ -4,6 +4,7 @@
 -- docs/internals/layouts.md describes the stored data.
 --
 -- Arguments and stored numbers are text. Arithmetic converts them, so `+ 0` precedes a comparison.
+-- A number with leading zeros needs `tonumber`, because arithmetic in gopher-lua reads it as octal.
 --
 -- A failed `call` ends the script, and a failed `try` returns a table with the field `err`. On a
 -- string, that field is nil. Each `call` must spell out its command: `n-and-i inspect` reads the
@@ -22,7 +23,7 @@ local terms = ARGV[1]
 local LENGTH_DIGITS = 10
 
 -- Times are in microseconds of the server's clock. An `interval` is the number of an interval.
-local interval_length = sub(terms, 1, LENGTH_DIGITS) * 1000
+local interval_length = tonumber(sub(terms, 1, LENGTH_DIGITS)) * 1000
 local time = call('TIME')
 local seconds, micros = time[1], time[2]
 local now = seconds * 1000000 + micros

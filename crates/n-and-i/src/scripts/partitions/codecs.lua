@@ -8,7 +8,7 @@ local COUNTERS = { 'token', 'grace_until', 'sweep_remaining', 'sweep_oldest', 'g
   'extras_assigned', 'queue_head', 'queue_tail', 'slots' }
 
 function layout.partition_count(terms)
-  return sub(terms, 12, 16) + 0
+  return tonumber(sub(terms, 12, 16))
 end
 
 function layout.without_version(terms)
@@ -21,15 +21,16 @@ end
 
 function layout.decode_table(header, more)
   local terms, era, stable_generation, oldest_answer, members, watermark, answers, last_request = split_header(header)
-  local next_word = string.gmatch(more, '%S+')
+  -- In gopher-lua, the iterator needs its state.
+  local next_word, words = string.gmatch(more, '%S+')
   local state = { terms = terms, era = era, stable_generation = tonumber(stable_generation),
-    oldest_answer = oldest_answer + 0, members = members + 0, watermark = watermark + 0, answers = answers + 0,
-    last_request = last_request + 0, server = next_word(), vacancies = {} }
+    oldest_answer = tonumber(oldest_answer), members = tonumber(members), watermark = tonumber(watermark),
+    answers = tonumber(answers), last_request = last_request + 0, server = next_word(words), vacancies = {} }
   state.interval, state.partition_count = interval_of(terms), layout.partition_count(terms)
   for _, name in ipairs(COUNTERS) do
-    state[name] = next_word() + 0
+    state[name] = next_word(words) + 0
   end
-  for deadline, generation, target in string.gmatch(next_word(), '(%d+):(%d+):(%d+)') do
+  for deadline, generation, target in string.gmatch(next_word(words), '(%d+):(%d+):(%d+)') do
     table.insert(state.vacancies, { deadline = deadline + 0, generation = generation + 0, target = target + 0 })
   end
   return state
@@ -68,8 +69,8 @@ function layout.decode_record(id, line)
   local _, revision, number, answer, rest = split_record(line)
   local phase, slot, last_request, token, generation, target, partitions_at =
     match(rest, '^(%a) (%d+) (%d+) (%d+) (%d+) (%d+) ()')
-  local record = { id = id, revision = revision + 0, number = number, answer = answer + 0, phase = phase, slot = slot + 0,
-    last_request = last_request + 0, token = token + 0, generation = generation + 0, target = target + 0 }
+  local record = { id = id, revision = tonumber(revision), number = number, answer = tonumber(answer), phase = phase,
+    slot = slot + 0, last_request = last_request + 0, token = token + 0, generation = generation + 0, target = target + 0 }
   return record, sub(rest, partitions_at)
 end
 

@@ -69,7 +69,7 @@ end
 -- yet, or a later revision than the caller's record has. If the server cannot detect data loss, a
 -- later renewal than the record's counts too.
 local function is_rolled_back(record)
-  return request.watermark + 0 >= state.answers or record
+  return tonumber(request.watermark) >= state.answers or record
     and (request.revision > record.revision or state.server == NO_SERVER_ID and request.latest_answer > record.answer)
 end
 

@@ -24,7 +24,7 @@ local SWEEP_BATCH = 200
 
 -- Adopts the caller's report of which leases have expired, if it goes further than the table's.
 local function advance_watermark()
-  state.watermark = max(state.watermark, request.watermark + 0)
+  state.watermark = max(state.watermark, tonumber(request.watermark))
 end
 
 -- Keeps the table from expiring while workers only probe. `last_request` stays a lease behind, so

@@ -26,7 +26,8 @@
 --   body       the plan's body
 --   command    the stamp of the latest command
 --
--- `split_` and `join_` functions keep values as text, which is cheaper than converting them.
+-- `split_` and `join_` functions keep values as text, which is cheaper than converting them. A number
+-- with leading zeros needs `tonumber`, because arithmetic in gopher-lua reads it as octal.
 
 local STANDBY, MEMBER, LEAVING = 'w', 'm', 'l'
 -- The id of a server that cannot detect data loss.
@@ -37,7 +38,7 @@ local PADDED = '%016.0f'
 -- Returns the interval in microseconds. The stored terms have the interval in milliseconds, the
 -- partition count and the protocol version, as in '0000005000 00256 2'.
 local function interval_of(terms)
-  return sub(terms, 1, 10) * 1000
+  return tonumber(sub(terms, 1, 10)) * 1000
 end
 
 -- Returns the header's values as text. `new_table` in era.lua describes most of them.

@@ -30,7 +30,7 @@ local function admit()
     -- An evicted worker may send 0, so also use its request number, which keeps rising. If a
     -- rollback then restores its earlier record, the worker is ahead of the table, which reveals
     -- the loss.
-    revision = max(request.revision + 1, min(request.number + 0, MAX_INITIAL_REVISION)),
+    revision = max(request.revision + 1, min(tonumber(request.number), MAX_INITIAL_REVISION)),
     -- The worker's partitions, and the fencing token of its latest grant.
     assigned = {}, token = request.token,
     -- How many partitions the worker should own, and the generation in which that holds.

@@ -23,7 +23,7 @@ local request = {
   number = ARGV[3],
   -- The table's era and the revision of the worker's assignment, as the worker last saw them.
   era = ARGV[4],
-  revision = ARGV[5] + 0,
+  revision = tonumber(ARGV[5]),
   -- The expiry watermark, zero-padded. The table numbers its answers, and the worker has waited
   -- long enough to know that all leases from answers up to this one have expired.
   watermark = ARGV[6],

@@ -72,7 +72,7 @@ local function read_latest_answers(first_slot, last_slot)
   end
   local lines = call('HMGET', key, unpack(record_fields))
   for at, id in ipairs(ids) do
-    answers[at] = changed_records[id] and changed_records[id].answer or answer_of(lines[at]) + 0
+    answers[at] = changed_records[id] and changed_records[id].answer or tonumber(answer_of(lines[at]))
   end
   return ids, answers
 end

@@ -7,7 +7,7 @@ local function decode_receipt(text)
   local ticket, note, part, command = match(text or '', '^(%d+) (%d+)/(%d+)/(%-?%d+)$')
   -- Note numbers are compared as text, which works only at their full width.
   note = note and #note == 15 and note
-  return { ticket = ticket and ticket + 0, note = note or '0', part = part or '0', command = command or '0' }
+  return { ticket = ticket and tonumber(ticket), note = note or '0', part = part or '0', command = command or '0' }
 end
 
 local function encode_receipt(receipt)

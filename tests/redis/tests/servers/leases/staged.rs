@@ -10,7 +10,7 @@ use n_and_i::scripts::{self, Answer, Call, Client};
 use n_and_i::{Group, RegistrationError, ServerTime};
 use redis::Connection;
 
-use crate::text_arguments::enforce;
+use crate::portability::enforce;
 
 const RELEASED: &str = include_str!("../../../../released/scripts/leases.lua");
 

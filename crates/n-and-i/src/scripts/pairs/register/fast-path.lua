@@ -24,7 +24,8 @@ if is_open then
   if not receipt or receipt.err then
     receipt = ''
   end
-  local is_repeat = find(receipt, summary, RECEIPT_ANSWER_START, true)
+  -- In gopher-lua, a search that starts past the end is an error.
+  local is_repeat = receipt ~= '' and find(receipt, summary, RECEIPT_ANSWER_START, true)
   local earlier_count = is_repeat and match(receipt, '^ok (%d+) ', RECEIPT_ANSWER_START)
   if earlier_count then
     return 'ok ' .. earlier_count .. ' ' .. seconds .. ' ' .. micros .. ' ' .. summary
