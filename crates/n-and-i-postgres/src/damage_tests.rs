@@ -117,6 +117,10 @@ fn a_refused_parameter_is_not_named_if_it_may_be_a_part_of_the_password() {
     assert_hides_password(url, &shown(url));
     assert!(shown(url).contains("%3F"));
     assert!(shown("postgres://me:a@host?user=me@site&my_ssl=1").contains("my_ssl"));
+
+    let url = "postgres://host/feeds?password=open&sesame_secure";
+    assert_hides_password(url, &shown(url));
+    assert!(shown("postgres://host?password=a&my_ssl=1").contains("my_ssl"));
 }
 
 #[test]
