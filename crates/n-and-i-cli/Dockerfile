@@ -1,6 +1,6 @@
 # syntax=docker/dockerfile:1
 
-# The image that the manifest for `exec` in docs/operations/deploying.md assumes: `n-and-i` is on the
+# The image that the manifest for `exec` in docs/partitions/deploying.md assumes: `n-and-i` is on the
 # path, and the program is /usr/local/bin/read-feeds. Build it at the top of the repository:
 #
 #   docker build --file crates/n-and-i-cli/Dockerfile --tag feed-reader:1.0 .

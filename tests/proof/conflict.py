@@ -129,6 +129,10 @@ class Conflict(World):
         is_after_old = is_ordered(self.counted, self.indexed, self.before.executed)
         return is_after_old & is_in_interval(self.server_time(self.indexed), self.stage - 2)
 
+    def has_stale_token(self, step_back: Number) -> Condition:
+        """The old token is at most that of stage 0, and the new one at least that of `stage`."""
+        return (self.stage <= 0) & self.never_goes_back_by_over(step_back)
+
     def premise(self, name: str, condition: Condition) -> Condition:
         """Returns the condition, unless a control does without it."""
         self.premises.add(name)

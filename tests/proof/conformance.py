@@ -11,7 +11,7 @@ from rules import Answer
 
 MICROS_PER_INTERVAL = 1_000_000
 # A check that the traces rarely reach shows little.
-CHECKS = 10
+CHECKS = 12
 LEAST_USES = 500
 
 uses: Counter[str] = Counter()
@@ -47,6 +47,7 @@ class Worker:
     answers: list[Answer] = field(default_factory=list)
     # The latest registrations that are linked by their stamps, perhaps after a takeover.
     chain: list[Link] = field(default_factory=list)
+    predecessors_token: Fraction = Fraction(0)
 
     def samples(self, sent: Fraction, received: Fraction, at: Fraction) -> Answer:
         self.answers.append(Answer(sent, received, at))
@@ -82,6 +83,17 @@ class Worker:
                 require("rule 4: turn", rules.waits_for_turn(self.gap, basis.answer, link.answer, link.stage))
             if basis.waits_from:
                 require("rule 9: wait", rules.has_waited(self.gap, basis.waits_from, grant.answer))
+
+    def succeeds(self, token: Fraction) -> None:
+        self.predecessors_token = token
+
+    def fences(self, token: Fraction) -> None:
+        """A token is the start of an interval since which the worker has had only the pairs of its lease."""
+        pairs = {link.pair for link in self.chain if link.stage >= token - 1}
+        is_current = pairs == {link.pair for link in self.chain[-2:]}
+        require("token: stage of the grant", is_current and self.chain[0].stage <= token <= self.chain[-1].stage)
+        if self.chain[0].pair is not None:
+            require("token: above the predecessor's", token > self.predecessors_token)
 
     def works(self, until: Fraction) -> None:
         """The end of a lease, or its drain deadline."""

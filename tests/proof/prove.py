@@ -15,6 +15,9 @@ def main() -> None:
         prove_for_all_gaps(source)
     for premise in sorted({name for source in Source for name in at_default_gap(source).premises}):
         check_is_needed(premise)
+    conflict = at_default_gap(Source.REGISTRATION)
+    if find_example([*conflict.facts, conflict.has_stale_token(step_back=1.01)]) is None:
+        sys.exit("Tokens rise even after a step back of over an interval, so the premises are too strong.")
 
 
 def at_default_gap(source: Source, without: str = "") -> Conflict:
@@ -41,7 +44,10 @@ def prove_for_all_gaps(source: Source) -> None:
     conflict = Conflict(source, old_gap, new_gap, drift)
     if not is_impossible([*limits, *conflict.facts, conflict.overlap > 0], conflict.products(), conflict.hints()):
         sys.exit(f"No proof for a lease from {source.value}. Some gap allows an overlap, or a hint is missing.")
-    print(f"proved for all gaps: no later lease overlaps one from {source.value}")
+    stale_token = conflict.has_stale_token(step_back=1)
+    if not is_impossible([*limits, *conflict.facts, stale_token], conflict.products(), conflict.hints()):
+        sys.exit(f"No proof that the token rises after a lease from {source.value}.")
+    print(f"proved for all gaps: no later lease overlaps one from {source.value}, and each has a greater token")
 
 
 def check_is_needed(premise: str) -> None:

@@ -45,6 +45,10 @@ class World:
             ]
         )
 
+    def never_goes_back_by_over(self, most: Number) -> Condition:
+        readings = permutations(self.offsets, 2)
+        return all_of([implies(start <= end, first - last <= most) for (start, first), (end, last) in readings])
+
     def does_not_go_forward(self, start: Number, end: Number) -> Condition:
         """The steps between two readings add up to zero or less."""
         first, last = (next(offset for time, offset in self.offsets if time.eq(moment)) for moment in (start, end))
