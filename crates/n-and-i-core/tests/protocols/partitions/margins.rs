@@ -11,7 +11,7 @@ use n_and_i_core::Instant;
 use n_and_i_core::partitions::{Machine, PartitionSet, Terms};
 use n_and_i_lease_table_tests::world::{INTERVAL, terms};
 
-use super::scene::{Scene, owned};
+use super::scene::{STEP, Scene, owned};
 
 /// The rate of the slowest clock that rule 4 allows, by the rival's clock.
 const SLOW_CLOCK: f64 = 0.985;
@@ -211,6 +211,37 @@ fn a_grant_counts_only_once_a_failover_can_no_longer_lose_it() {
     let second = scene.start_owner(3, terms(4));
     assert_eq!(owned(&second).len(), 4);
     assert_eq!(first.lease(), None);
+}
+
+#[test]
+fn a_repeated_request_does_not_pass_for_the_grant_that_a_failover_lost() {
+    let mut scene = Scene::new(None);
+    let mut leaver = scene.start_owner(1, terms(4));
+    let [mut first, mut second] = [2, 3].map(|id| scene.start(id, terms(4), Duration::ZERO));
+    leaver.handle_drain(scene.now);
+    leaver.handle_finished(scene.now);
+    scene.exchange(&mut leaver);
+
+    let replica = scene.table.clone();
+    let request = scene.request(&mut first);
+    scene.deliver(&mut first, &request);
+    scene.table = replica;
+    scene.renew_for(STEP, &mut [&mut second]);
+    scene.execute(&first, &request);
+    scene.renew_for(3 * INTERVAL, &mut [&mut first, &mut second]);
+    assert_eq!(owned(&first).union(&owned(&second)).len(), 4);
+    assert!(owned(&first).intersection(&owned(&second)).is_empty());
+}
+
+#[test]
+fn a_new_record_does_not_confirm_the_grant_of_a_record_that_a_failover_lost() {
+    let mut scene = Scene::with_free_partitions(None);
+    let replica = scene.table.clone();
+    let mut worker = scene.start(2, terms(4), Duration::ZERO);
+    scene.table = replica;
+    scene.wait(INTERVAL / 8);
+    scene.renew(&mut worker);
+    assert_eq!(worker.lease(), None);
 }
 
 #[test]

@@ -65,12 +65,27 @@ local function announce_era()
   return format('era %s %016.0f %s', state.era, state.answers, state.server == NO_SERVER_ID and '0' or '1')
 end
 
+-- Whether the table lacks the caller's latest renewal. A record that is recent enough does not rule
+-- that out: after a rollback, a delayed or repeated request may have given it other partitions under
+-- the same revision.
+local function lacks_renewal(record)
+  if record and request.latest_answer > record.answer then
+    return true
+  elseif request.latest_answer <= state.watermark then
+    -- The renewal has expired, so the caller may have been evicted since.
+    return false
+  elseif not record then
+    return request.intent ~= 'leaves'
+  end
+  return tonumber(record.number) <= request.latest_request and record.answer ~= request.latest_answer
+end
+
 -- Whether the caller knows of a write that the table lacks: an answer that the table has not given
 -- yet, or a later revision than the caller's record has. If the server cannot detect data loss, a
--- later renewal than the record's counts too.
+-- renewal counts too.
 local function is_rolled_back(record)
-  return tonumber(request.watermark) >= state.answers or record
-    and (request.revision > record.revision or state.server == NO_SERVER_ID and request.latest_answer > record.answer)
+  return tonumber(request.watermark) >= state.answers or record and request.revision > record.revision
+    or state.server == NO_SERVER_ID and lacks_renewal(record)
 end
 
 -- Whether the server has changed, or the ACL forbids the check. `start_era` then reports the error.

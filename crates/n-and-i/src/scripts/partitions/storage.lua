@@ -132,7 +132,13 @@ local function write_fields()
     call('HSET', key, unpack(writes, at, min(at + 999, #writes)))
   end
   for at = 1, #deletes, 1000 do
-    call('HDEL', key, unpack(deletes, at, min(at + 999, #deletes)))
+    if is_error(try('HDEL', key, unpack(deletes, at, min(at + 999, #deletes)))) then
+      -- Redis keeps the writes above, so a departed worker's record would still list partitions
+      -- that are now free. Let the table expire, which starts a new era, and then raise the error.
+      state.last_request = 0
+      call('HSET', key, 'table', layout.encode_header(state))
+      call('HDEL', key, deletes[at])
+    end
   end
 end
 

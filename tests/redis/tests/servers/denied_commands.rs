@@ -1,0 +1,138 @@
+//! Redis keeps the writes of a script that fails midway. These tests deny each of the scripts'
+//! commands in turn, while one worker is replaced, one is frozen and one joins. Time is virtual.
+
+use std::time::Duration;
+
+use n_and_i::scripts::{self, Call};
+use n_and_i::{Group, IdempotencyKey, RegistrationError, Request, Stamp, WorkerId};
+use n_and_i_core::{Instant, Machine, Output, partitions};
+use n_and_i_test_support::RedisServer;
+
+use super::{group, virtual_time};
+
+const INTERVAL: Duration = Duration::from_secs(600);
+const STEPS_PER_INTERVAL: u32 = 8;
+const TASKS: u16 = 12;
+
+type Eval<'a> = dyn FnMut(Call) -> Result<String, RegistrationError> + 'a;
+/// Runs a worker at a time, at which it may have to leave. Returns its tasks with their tokens.
+type Worker = Box<dyn FnMut(Instant, bool, &mut Eval<'_>) -> Vec<(u16, i64)>>;
+
+fn with_pairs(group: Group, mut id: WorkerId, start: Instant) -> Worker {
+    let mut machine = Machine::standing_by(group.timing(), start, 2 * INTERVAL);
+    let key = IdempotencyKey::from_u128(id.as_u128());
+    let mut stamp = id.as_u128();
+    Box::new(move |now, leaves, eval| {
+        machine.handle_timeout(now);
+        if leaves {
+            machine.handle_leave(now);
+        }
+        while let Some(output) = machine.poll_output() {
+            let result = match output {
+                Output::Register { attempt, not_after } => {
+                    stamp += 1;
+                    let request = Request::new(&group, Stamp::from_u128(stamp), not_after);
+                    eval(Call::register(&request.with_idempotency_key(key)))
+                        .and_then(|text| scripts::parse(&group, &text))
+                        .map(|answer| machine.handle_reply(now, attempt, answer.reply).unwrap())
+                }
+                Output::HandOff { attempt, message } => eval(Call::hand_off(&group, id, message))
+                    .and_then(|text| scripts::parse_hand_off(&group, &text))
+                    .map(|reply| machine.handle_hand_off(now, attempt, reply).unwrap())
+                    .map(|predecessor| id = predecessor.unwrap_or(id)),
+                _ => Ok(()),
+            };
+            if let (Err(error), Some(attempt)) = (result, machine.in_flight()) {
+                machine.handle_failure(now, attempt, error.idempotent_failure()).unwrap();
+            }
+        }
+        if machine.lease().is_none() && !machine.is_stopped() {
+            machine.handle_drained(now);
+            let _ = machine.left().map(|left| eval(Call::release(&group, id, left)));
+        }
+        let owned = |task: u16| Some((task, machine.begin_job(now, task.into())?.token()));
+        (0..TASKS).filter_map(owned).collect()
+    })
+}
+
+fn with_partitions(group: Group, id: WorkerId, start: Instant) -> Worker {
+    let mut machine = partitions::Machine::new(id, group.terms().into(), start, INTERVAL, INTERVAL);
+    Box::new(move |now, leaves, eval| {
+        machine.handle_timeout(now);
+        machine.handle_finished(now);
+        if leaves {
+            machine.handle_leave(now);
+        }
+        while let Some(output) = machine.poll_output() {
+            let partitions::Output::Ask(request) = output else { continue };
+            match eval(Call::lease(&group, &request)).and_then(|text| scripts::parse_lease(&text)) {
+                Ok(answer) => machine.handle_answer(now, request.number, answer),
+                Err(_) => machine.handle_failure(now, request.number, true),
+            }
+        }
+        let Some(lease) = machine.lease() else { return Vec::new() };
+        lease.partitions.iter().map(|task| (task, lease.token)).collect()
+    })
+}
+
+/// Checks that no task has two owners, that tokens rise, and that all tasks have an owner again
+/// once the command is allowed.
+fn deny(server: &RedisServer, command: &str, partitions: Option<i32>) {
+    let group = group(command, INTERVAL, partitions);
+    let new_worker = if partitions.is_some() { with_partitions } else { with_pairs };
+    let set_acl = |rule: &str| server.command::<()>(&["ACL", "SETUSER", "default", rule]);
+    let mut connection = server.client().get_connection().unwrap();
+    let (mut workers, mut owned) = (Vec::new(), Vec::new());
+    let mut latest = [(usize::MAX, 0); TASKS as usize];
+    for step in 0..200 {
+        let elapsed = INTERVAL * step / STEPS_PER_INTERVAL;
+        let now = Instant::from_elapsed(elapsed);
+        let at = virtual_time::START + u64::try_from(elapsed.as_micros()).unwrap();
+        let id = WorkerId::from_u128(u128::from(step + 1) << 64);
+        match step {
+            0..3 | 48 | 120 => workers.push(new_worker(group.clone(), id, now)),
+            52 => set_acl(&format!("-{command}")),
+            128 => set_acl("+@all"),
+            _ => {}
+        }
+        let mut eval = |call: Call| {
+            virtual_time::try_eval(&mut connection, call.script.text, &call, at).map_err(|error| {
+                let words = [error.code(), error.detail()].map(Option::unwrap_or_default);
+                scripts::server_error(words.join(" "))
+            })
+        };
+        owned.clear();
+        for (index, worker) in workers.iter_mut().enumerate() {
+            let is_frozen = index == 1 && (80..112).contains(&step);
+            if is_frozen {
+                continue;
+            }
+            for (task, token) in worker(now, (index, step) == (0, 52), &mut eval) {
+                assert!(!owned.contains(&task), "without {command}: two owners at step {step}");
+                owned.push(task);
+                let previous = std::mem::replace(&mut latest[usize::from(task)], (index, token));
+                assert!(previous.0 == index || previous.1 < token, "without {command}: token");
+            }
+        }
+    }
+    assert_eq!(owned.len(), latest.len(), "without {command}: the group has not recovered");
+}
+
+#[test]
+fn pairs_survive_each_denied_command() {
+    let commands = ["get", "set", "setrange", "incr", "pexpire", "hget", "hgetall", "hset", "hdel"];
+    let [with_id, without_id] = [RedisServer::start(), RedisServer::start_without_id()];
+    deny(&with_id, "info", None);
+    for command in commands {
+        deny(&with_id, command, None);
+        deny(&without_id, command, None);
+    }
+}
+
+#[test]
+fn partitions_survive_each_denied_command() {
+    let server = RedisServer::start();
+    for command in ["info", "get", "pexpire", "hget", "hmget", "hset", "hdel"] {
+        deny(&server, command, Some(TASKS.into()));
+    }
+}
