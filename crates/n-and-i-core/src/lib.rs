@@ -7,7 +7,7 @@
 //!
 //! ```
 //! use std::time::Duration;
-//! use n_and_i_core::{Failure, Instant, Machine, Output, Rejected, Timing};
+//! use n_and_i_core::{Instant, Machine, Output, Timing};
 //! # use n_and_i_core::{Reply, ServerTime, Stamp};
 //!
 //! let timing = Timing::new(Duration::from_secs(5), Timing::DEFAULT_GAP)?;
@@ -25,10 +25,7 @@
 //!         match output {
 //!             Output::Register { attempt, not_after } => {
 //!                 let reply = register(now, not_after); // your request to Redis
-//!                 match machine.handle_reply(now, attempt, reply) {
-//!                     Ok(()) | Err(Rejected::NotInFlight { .. }) => {} // ignore a late reply
-//!                     Err(_) => machine.handle_failure(now, attempt, Failure::Unknown)?,
-//!                 }
+//!                 _ = machine.handle_reply(now, attempt, reply); // it rejects a late reply
 //!             }
 //!             Output::ScheduleAt(instant) => timer = instant,
 //!             Output::Yield(lease) => println!("the pair is {:?}", lease.share.pair()),

@@ -27,6 +27,7 @@
 //! [`recognizes_repeats`](crate::Registry::recognizes_repeats) returns `true`.
 
 mod call;
+pub(crate) mod echo;
 mod error;
 mod legacy;
 mod listing;
@@ -35,6 +36,7 @@ mod partitions;
 mod view;
 
 pub use call::{Answer, Call, Client, Script, guard_key};
+pub(crate) use error::{any_error, says_counted};
 pub use error::{is_of_another_server, server_error};
 pub use listing::{group_names, guard_pattern};
 pub use pairs::{counter_key, hand_off, parse, parse_hand_off, register, release};
@@ -60,9 +62,9 @@ mod tests {
     #[test]
     fn the_constants_are_the_scripts_hashes() {
         use sha1::{Digest, Sha1};
-        for script in
-            [pairs::REGISTER, pairs::HAND_OFF, partitions::LEASE, view::VIEW, legacy::REGISTER]
-        {
+        let plain =
+            [pairs::REGISTER, pairs::HAND_OFF, partitions::LEASE, view::VIEW, legacy::REGISTER];
+        for script in plain.into_iter().chain([echo::register(), echo::hand_off()]) {
             let hash: [u8; 20] = Sha1::digest(script.text).into();
             let mut words = hash.chunks(4).map(|word| u32::from_be_bytes(word.try_into().unwrap()));
             let hex: [String; 5] =

@@ -1,6 +1,6 @@
 //! The worker with pairs on plain threads, in one group with Tokio workers.
 //!
-//! A stall turns a hand-off into a join, so `embedding::pairs_threads` checks hand-offs.
+//! A stall turns a hand-off into a join, so `embedding::pairs_blocking` checks hand-offs.
 
 use std::collections::BTreeSet;
 use std::io::{self, PipeWriter, Write};

@@ -197,8 +197,8 @@ pub enum Rejected {
         /// The attempt that was named.
         attempt: AttemptId,
     },
-    /// The reply is invalid, and the attempt is still in flight. It was probably counted, so call
-    /// `handle_failure` with [`Failure::Unknown`].
+    /// The reply is invalid, and the attempt is still in flight. It was probably counted, so let it
+    /// time out, or call `handle_failure` with [`Failure::Unknown`].
     InvalidReply(InvalidReply),
 }
 

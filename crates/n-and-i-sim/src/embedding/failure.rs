@@ -51,6 +51,7 @@ impl Problem {
                 "Ask `may_finish` before each write, not after it, with a fresh reading of the clock.",
                 "End each write by the job's `deadline`, not by the latest `Lease::drain_until`.",
                 "Call `handle_drained` only when all jobs have ended.",
+                "With a `RedisWorker`, keep each `JobGuard` until its job has ended.",
                 "Write with `Job::token`, not with `Lease::stage`.",
             ],
             (Self::SharedId, true) => &["Give each `Worker` a new id: `Host::id` in a test."],
@@ -61,6 +62,7 @@ impl Problem {
                 "Create the `Machine` with `standing_by`, and send every `Output::HandOff`.",
                 "Call `handle_drained` once `lease` is `None` and all jobs have ended.",
                 "When the machine has stopped, send `Machine::left` as the release.",
+                "With a `RedisWorker`, only keep polling until `Action::Stopped`.",
             ],
             (Self::WorkNotDone, true) => &[
                 "Read `deadline` again before each step of a job: only renewals extend it.",

@@ -25,12 +25,13 @@ use crate::server::{Answer, Request};
 /// | a random id, the monotonic clock | [`id`](Self::id), [`now`](Self::now) |
 /// | requests to the store | [`send`](Self::send) and [`send_view`](Self::send_view). For pairs: [`register`](Self::register), [`hand_off`](Self::hand_off) and [`release`](Self::release) |
 /// | the store's replies, `SIGTERM` | `receive` |
+/// | requests, replies and `SIGTERM` for a `RedisWorker` | [`send_command`](Self::send_command), [`receive_reply`](Self::receive_reply), [`is_shutting_down`](Self::is_shutting_down) |
 /// | a job's side effects | [`write`](Self::write), [`write_for`](Self::write_for) |
 /// | a job's end | [`complete`](Self::complete), [`abandon`](Self::abandon) |
 ///
 /// A `task` is a partition, or with pairs the id of a task.
 pub struct Host<S = Partitions> {
-    port: Rc<RefCell<Port>>,
+    pub(super) port: Rc<RefCell<Port>>,
     protocol: PhantomData<S>,
 }
 

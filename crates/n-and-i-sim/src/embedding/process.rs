@@ -57,6 +57,10 @@ pub(super) struct Port {
     pub(super) freeze: Option<Duration>,
     /// The latest registration that had an idempotency key.
     pub(super) repeatable: Option<AttemptId>,
+    /// How many commands of a `RedisWorker` the loop has sent.
+    pub(super) commands: u64,
+    /// The last word of the latest command, with which its reply must start.
+    pub(super) echo: String,
     pub(super) hand_offs: HandOffSteps,
     pub(super) random: Random,
     pub(super) delays: Delays,
@@ -235,6 +239,8 @@ impl Port {
             now,
             freeze: None,
             repeatable: None,
+            commands: 0,
+            echo: String::new(),
             hand_offs: HandOffSteps::default(),
             random,
             delays,

@@ -19,6 +19,10 @@ pub(crate) struct Profile {
 }
 
 impl Profile {
+    pub(crate) fn announces_stop_with_pairs(&self) -> bool {
+        self.announces_stop.unwrap_or(true)
+    }
+
     /// Returns whether the user turned load balancing on. Only then does the worker log that it
     /// cannot balance. A singleton (a group with one partition) has it on by default, so its user
     /// would not expect such warnings.

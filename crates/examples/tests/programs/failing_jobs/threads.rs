@@ -1,9 +1,9 @@
 //! The workers on plain threads, with a job that panics once on each task.
 
-use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::process::Command;
+use std::sync::Mutex;
 use std::time::Duration;
 use std::{panic, thread};
 
@@ -15,10 +15,13 @@ use crate::said;
 copied_example!(blocking_thread, "blocking-thread/main.rs");
 copied_example!(pairs_threads, "pairs-threads/main.rs");
 
-/// Replaces the examples' placeholder. Each task has its own thread, whose first step panics.
+/// Replaces the examples' placeholder. Each task has its own thread, or its own name for its
+/// threads. Its first step panics.
 fn step(length: Duration) {
-    thread_local!(static HAS_PANICKED: Cell<bool> = const { Cell::new(false) });
-    if !HAS_PANICKED.replace(true) {
+    static PANICKED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let thread = thread::current();
+    let task = thread.name().map_or_else(|| format!("{:?}", thread.id()), String::from);
+    if PANICKED.lock().unwrap().insert(task) {
         println!("step panics");
         // Unlike `panic!`, this prints no message, which could tear the other threads' lines.
         panic::resume_unwind(Box::new("the step has failed"));

@@ -1,0 +1,94 @@
+//! A request of a [`RedisWorker`](super::RedisWorker), as words for Redis.
+
+use std::fmt;
+
+use n_and_i_core::{AttemptId, HandOff, Left, ServerTime};
+
+use super::jobs::Origin;
+use crate::config::Group;
+use crate::registry::{Identity, RegistrationError, random};
+use crate::scripts::{Call, echo};
+
+/// A command for Redis, whose reply is one bulk string. Return it to
+/// [`handle_reply`](super::RedisWorker::handle_reply) with its result.
+pub struct Command {
+    pub(super) call: Call,
+    pub(super) purpose: Purpose,
+    /// For a repeat, the error of the first copy. A repeat carries the script instead of its hash.
+    pub(super) first_error: Option<String>,
+    pub(super) origin: Origin,
+}
+
+impl Command {
+    /// Returns the command's name, followed by its arguments. Their content may change in any
+    /// release, and may include spaces and line breaks.
+    pub fn words(&self) -> Vec<&str> {
+        let Call { script, key, arguments } = &self.call;
+        let mut words = if self.first_error.is_some() {
+            vec!["EVAL", script.text, "1", key]
+        } else {
+            vec!["EVALSHA", script.sha1, "1", key]
+        };
+        words.extend(arguments.iter().map(String::as_str));
+        words
+    }
+
+    /// Returns a reply without its [`echo`]. Fails if it answers another command.
+    pub(super) fn strip_echo<'a>(&self, reply: &'a str) -> Result<&'a str, RegistrationError> {
+        const FOREIGN: &str =
+            "the reply is not this command's: close the connection after each error";
+        let own = self.call.arguments.last().and_then(|echo| reply.strip_prefix(echo));
+        own.map(str::trim_start).ok_or_else(|| RegistrationError::Unknown(FOREIGN.into()))
+    }
+
+    /// Returns the request, for the simulator, which runs no Lua.
+    #[doc(hidden)]
+    pub fn purpose(&self) -> Purpose {
+        self.purpose
+    }
+}
+
+impl fmt::Debug for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Command").field("purpose", &self.purpose).finish_non_exhaustive()
+    }
+}
+
+/// The machine's request behind a command.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub enum Purpose {
+    Register(AttemptId, Option<ServerTime>),
+    HandOff(AttemptId, HandOff),
+    Release(Left),
+}
+
+impl Purpose {
+    /// Returns `None` for the release, which follows the machine's stop.
+    pub(super) fn attempt(self) -> Option<AttemptId> {
+        match self {
+            Self::Register(attempt, _) | Self::HandOff(attempt, _) => Some(attempt),
+            Self::Release(_) => None,
+        }
+    }
+
+    pub(super) fn call(
+        self,
+        group: &Group,
+        identity: &mut Identity,
+    ) -> Result<Call, RegistrationError> {
+        let sender = identity.sender(|| true)?;
+        let mut call = match self {
+            Self::Register(_, not_after) => Call::register(&sender.registration(group, not_after)?),
+            Self::HandOff(_, message) => Call::hand_off(group, sender.worker, message),
+            Self::Release(left) => Call::release(group, sender.worker, left),
+        };
+        call.script = match self {
+            Self::Register(..) => echo::register(),
+            Self::HandOff(..) | Self::Release(_) => echo::hand_off(),
+        };
+        // Random, because other workers may use the same connection.
+        call.arguments.push(format!("{:032x}", random()?));
+        Ok(call)
+    }
+}

@@ -1,0 +1,97 @@
+//! The warnings of a [`RedisWorker`](super::RedisWorker). They are outputs instead of `tracing`
+//! events, which a program without a subscriber would never see.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::time::Duration;
+
+use n_and_i_core::{Diagnostic, Instant};
+
+use crate::config::{Group, Refused};
+use crate::registry::{Registered, RegistrationError, Warning};
+use crate::telemetry::events::{LONGEST_USUAL_INTERVAL, has_stray_characters, printable};
+use crate::telemetry::plain::PlainDuration;
+
+/// The minimum time between two problems of one kind.
+const PAUSE: Duration = Duration::from_secs(60);
+
+/// A line for the log. It begins like the async worker's event in the repository's
+/// `docs/reference/events-and-metrics.md`. A worker reports each kind at most once a minute.
+#[derive(Debug)]
+pub struct Problem(String);
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Problems {
+    unpolled: VecDeque<Problem>,
+    quiet_until: BTreeMap<&'static str, Instant>,
+}
+
+impl Problems {
+    pub(super) fn of_settings(now: Instant, group: &Group) -> Self {
+        let mut problems = Self::default();
+        if has_stray_characters(group.name()) || has_stray_characters(group.prefix()) {
+            let tag = format_args!("{:?}", group.tag());
+            problems.report(now, "name or prefix has stray characters", tag);
+        }
+        if group.interval() > LONGEST_USUAL_INTERVAL {
+            problems.report(now, "interval is very long", "it times the lease, not your work");
+        }
+        problems
+    }
+
+    pub(super) fn pop(&mut self) -> Option<Problem> {
+        self.unpolled.pop_front()
+    }
+
+    pub(super) fn report_failure(&mut self, now: Instant, error: &RegistrationError) {
+        let details: &dyn fmt::Display = match error {
+            // Even a refused connection is `Unknown`, so that variant's own text would mislead.
+            RegistrationError::Unknown(cause) => cause,
+            RegistrationError::NoAnswer => &"no reply in time",
+            _ => error,
+        };
+        self.report(now, "registration failed", details);
+    }
+
+    pub(super) fn report_diagnostic(&mut self, now: Instant, diagnostic: Diagnostic) {
+        match diagnostic {
+            Diagnostic::LeaseExpired { .. } => {
+                self.report(now, "lease expired", "Redis or this worker's loop was too slow");
+            }
+            Diagnostic::ClockStepped { by } => {
+                self.report(now, "server clock stepped", format_args!("by {by} microseconds"));
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn report_warnings(&mut self, now: Instant, registered: &Registered) {
+        match registered.warning {
+            Some(Warning::ClockSetBack { by }) => {
+                self.report(now, "fencing tokens are behind", PlainDuration(by));
+            }
+            Some(Warning::TwoPrimaries) => {
+                let cause = "its scripts write without replicas";
+                self.report(now, "server does not prevent two primaries", cause);
+            }
+            None => {}
+        }
+        if let Some(Refused { workers, terms }) = registered.refused {
+            self.report(now, "workers refused", format_args!("{workers} configured for {terms}"));
+        }
+    }
+
+    fn report(&mut self, now: Instant, kind: &'static str, details: impl fmt::Display) {
+        let quiet_until = self.quiet_until.entry(kind).or_default();
+        if now >= *quiet_until {
+            *quiet_until = now.saturating_add(PAUSE);
+            self.unpolled.push_back(Problem(format!("{kind}: {}", printable(&details))));
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! The order of a `RedisWorker`'s actions, with replies that the test writes.
+
+use std::time::Duration;
+
+use n_and_i::pairs::{Action, Command, JobGuard, Reason, RedisWorker};
+use n_and_i::{Config, Instant};
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// Worker 0 of a group on a healthy server.
+struct Scene {
+    worker: RedisWorker,
+    now: Instant,
+    replicas: u32,
+    /// What Redis appends to its replies to registrations.
+    note: &'static str,
+    /// The actions other than timers and registrations.
+    log: Vec<String>,
+}
+
+fn config() -> Config {
+    Config::new("feeds", INTERVAL).unwrap().with_standby(Duration::ZERO)
+}
+
+impl Scene {
+    fn new(config: &Config) -> Self {
+        let now = Instant::ORIGIN;
+        Self { worker: RedisWorker::new(config, now), now, replicas: 2, note: "", log: Vec::new() }
+    }
+
+    /// Returns a worker with a pair, a second or two before its next registration.
+    fn settled(config: &Config) -> Self {
+        let mut scene = Self::new(config);
+        assert_eq!(scene.run(Duration::from_secs(40)), ["0 of 2"]);
+        scene
+    }
+
+    /// Runs the loop up to its next command, or until `end`.
+    fn command_before(&mut self, end: Instant) -> Option<Command> {
+        while self.now < end {
+            match self.worker.poll(self.now) {
+                Action::Send(command) => return Some(command),
+                Action::ScheduleAt(timer) => self.now = timer.min(end),
+                Action::Yield(pair) => self.log.push(pair.to_string()),
+                Action::Expire(reason) => self.log.push(format!("{reason:?}")),
+                Action::Warn(problem) => self.log.push(problem.to_string()),
+                Action::Stopped => {
+                    self.log.push("exit".into());
+                    break;
+                }
+            }
+        }
+        None
+    }
+
+    fn command(&mut self) -> Command {
+        self.command_before(self.now.saturating_add(2 * INTERVAL)).unwrap()
+    }
+
+    fn run(&mut self, duration: Duration) -> Vec<String> {
+        let end = self.now.saturating_add(duration);
+        while let Some(command) = self.command_before(end) {
+            self.answer(command);
+        }
+        std::mem::take(&mut self.log)
+    }
+
+    fn answer(&mut self, command: Command) {
+        let reply = self.reply_to(&command);
+        self.worker.handle_reply(self.now, command, Ok::<_, &str>(reply));
+    }
+
+    fn reply_to(&mut self, command: &Command) -> String {
+        let micros = 1_000_000_000 + self.now.as_nanos() / 1_000;
+        let at = format!("{} {}", micros / 1_000_000, micros % 1_000_000);
+        let interval = micros / 5_000_000;
+        let Self { replicas, note, .. } = self;
+        let reply = match command.words()[7] {
+            "announce" => format!("announced {at} 0"),
+            "leave" => {
+                self.log.push("release".into());
+                "left".into()
+            }
+            _ => format!("ok 1 {at} {replicas} {interval} {} {interval} {note}", interval - 1),
+        };
+        format!("{} {reply}", command.words().pop().unwrap())
+    }
+
+    fn fail_next_command(&mut self, error: &str) -> Vec<String> {
+        let command = self.command();
+        let words = command.words().into_iter().map(String::from).collect();
+        self.worker.handle_reply(self.now, command, Err(error));
+        words
+    }
+
+    fn job(&self) -> JobGuard {
+        self.worker.begin_pair_job(self.now).unwrap().1
+    }
+
+    fn leave(&mut self) {
+        self.worker.handle_leave(self.now);
+    }
+}
+
+#[test]
+fn any_error_is_repeated_once_with_the_script_the_same_key_and_a_new_stamp() {
+    let mut scene = Scene::settled(&config());
+    let [first, repeat, retry] = ["a", "b", "c"].map(|error| scene.fail_next_command(error));
+    assert_eq!([&first[0], &repeat[0], &retry[0]], ["EVALSHA", "EVAL", "EVALSHA"]);
+    assert_ne!(first[6], repeat[6]);
+    assert_eq!(first[7], repeat[7]);
+    assert_eq!(scene.run(4 * INTERVAL), ["registration failed: b (at first: a)"]);
+}
+
+#[test]
+fn a_counted_registration_is_not_repeated_in_its_interval() {
+    let mut scene = Scene::settled(&config());
+    scene.fail_next_command(r#""COUNTED": OOM"#);
+    assert!(scene.command_before(scene.now.saturating_add(INTERVAL / 2)).is_none());
+}
+
+#[test]
+fn a_freeze_cancels_the_repeat_and_expire_precedes_the_next_command() {
+    let mut scene = Scene::settled(&config());
+    scene.fail_next_command("NOSCRIPT");
+    scene.now = scene.now.saturating_add(2 * INTERVAL);
+    assert_eq!(scene.command().words()[0], "EVALSHA");
+    assert_eq!(scene.log.last().unwrap(), "Expired");
+    assert!(matches!(scene.worker.poll(scene.now), Action::ScheduleAt(_)));
+}
+
+#[test]
+fn results_that_are_late_or_for_another_worker_are_ignored() {
+    let mut scene = Scene::new(&config());
+    let first = scene.command();
+    scene.worker.handle_reply(scene.now, Scene::new(&config()).command(), Err("NOSCRIPT"));
+    assert_eq!(scene.fail_next_command("NOSCRIPT")[0], "EVALSHA");
+    scene.worker.handle_reply(scene.now, first, Err("NOSCRIPT"));
+    assert_eq!(scene.command().words()[0], "EVAL");
+}
+
+#[test]
+fn the_reply_to_an_earlier_command_renews_nothing() {
+    let mut scene = Scene::settled(&config());
+    let (job, abandoned) = (scene.job(), scene.command());
+    let late_reply = scene.reply_to(&abandoned);
+    scene.worker.handle_reply(scene.now, abandoned, Err("timed out"));
+    scene.fail_next_command("timed out");
+    let (deadline, next) = (job.deadline(scene.now), scene.command());
+    scene.worker.handle_reply(scene.now, next, Ok::<_, &str>(late_reply));
+    assert_eq!(job.deadline(scene.now), deadline);
+}
+
+#[test]
+fn another_workers_reply_is_reported_and_the_next_attempt_keeps_the_pair() {
+    let mut scene = Scene::settled(&config());
+    let (own, foreign) = (scene.command(), Scene::settled(&config()).command());
+    let reply = scene.reply_to(&foreign);
+    scene.worker.handle_reply(scene.now, own, Ok::<_, &str>(reply));
+    let log = scene.run(4 * INTERVAL);
+    assert!(matches!(&log[..], [line] if line.contains("close the connection")), "{log:?}");
+}
+
+#[test]
+fn a_rebalance_yields_only_whole_pairs_and_a_hand_off_may_follow_at_once() {
+    let mut scene = Scene::settled(&config().with_announced_stop(false));
+    scene.replicas = 3;
+    assert_eq!(scene.run(INTERVAL), ["Rebalancing"]);
+    assert!(scene.worker.begin_job(scene.now, 6).is_some());
+    scene.leave();
+    assert_eq!(scene.run(INTERVAL), ["release", "exit"]);
+}
+
+#[test]
+fn a_shutdown_survives_a_dead_connection_and_waits_for_the_guard() {
+    let mut scene = Scene::settled(&config());
+    let job = scene.job();
+    scene.leave();
+    scene.leave();
+    scene.fail_next_command("broken pipe");
+    assert_eq!(scene.run(INTERVAL), ["Stopped"]);
+    assert!(job.may_finish(scene.now) && !job.is_live(scene.now));
+    let Action::ScheduleAt(check) = scene.worker.poll(scene.now) else { panic!("no timer") };
+    assert!(check < scene.now.saturating_add(INTERVAL / 50));
+    std::thread::spawn(|| drop(job)).join().unwrap();
+    assert_eq!(scene.run(INTERVAL / 50), ["release", "exit"]);
+}
+
+#[test]
+fn a_hung_job_delays_a_shutdown_only_until_its_deadline() {
+    let mut scene = Scene::settled(&config());
+    let job = scene.job();
+    scene.leave();
+    assert_eq!(scene.run(2 * INTERVAL), ["Stopped", "release", "exit"]);
+    assert!(!job.may_finish(scene.now));
+}
+
+#[test]
+fn a_stop_is_announced_only_if_configured() {
+    for announces in [true, false] {
+        let mut scene = Scene::settled(&config().with_announced_stop(announces));
+        scene.leave();
+        let announcement = scene.command();
+        scene.answer(announcement);
+        let next = scene.worker.poll(scene.now);
+        assert_eq!(matches!(next, Action::Expire(Reason::Stopped)), !announces, "{next:?}");
+    }
+}
+
+#[test]
+fn an_old_reading_of_the_clock_does_not_revive_a_job() {
+    let mut scene = Scene::settled(&config());
+    let (job, before_the_freeze) = (scene.job(), scene.now);
+    scene.now = scene.now.saturating_add(10 * INTERVAL);
+    assert_eq!(scene.run(6 * INTERVAL).last().unwrap(), "0 of 2");
+    assert!(!job.may_finish(before_the_freeze));
+}
+
+#[test]
+fn each_problem_is_reported_once_a_minute() {
+    let mut scene = Scene::settled(&config());
+    scene.note = "unprotected refused 1 2000";
+    assert_eq!(scene.run(120 * INTERVAL).len(), 20);
+
+    let mut scene = Scene::new(&config().with_prefix("jobs\n").unwrap());
+    assert!(scene.run(INTERVAL)[0].starts_with("name or prefix has stray characters"));
+}
