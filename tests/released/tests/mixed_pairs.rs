@@ -1,5 +1,4 @@
-//! Workers built from `244f604b` and current ones share a group with pairs, although their rules for
-//! steps of the server's clock differ.
+//! Workers built from `46ec94ab` and current ones share a group with pairs.
 
 use std::env;
 use std::process::Command;
@@ -41,9 +40,18 @@ fn latest_token(group: &Processes) -> i64 {
 #[test]
 #[ignore = "needs builds of the releases: SEARCHES=1 tests/run"]
 fn tasks_stay_exclusive_through_a_rollout_a_rollback_and_clock_steps() {
-    let released = env::var("PROGRAMS_244F604B")
-        .expect("PROGRAMS_244F604B must be the path that .ci/build-release prints");
-    let server = RedisServer::start();
+    roll_out_and_back(&RedisServer::start());
+}
+
+#[test]
+#[ignore = "needs builds of the releases: SEARCHES=1 tests/run"]
+fn tasks_stay_exclusive_through_a_rollout_and_a_rollback_on_a_server_without_an_id() {
+    roll_out_and_back(&RedisServer::start_without_id());
+}
+
+fn roll_out_and_back(server: &RedisServer) {
+    let released = env::var("PROGRAMS_46EC94AB")
+        .expect("PROGRAMS_46EC94AB must be the path that .ci/build-release prints");
     let proxy = FaultProxy::start(server.port());
     let mut group = Processes::default();
     let replace_oldest = |group: &mut Processes, programs: &str| {
@@ -55,7 +63,7 @@ fn tasks_stay_exclusive_through_a_rollout_a_rollback_and_clock_steps() {
     start(&mut group, &released, &proxy);
     settle(&group);
 
-    // In the rollout, the clock steps back by so little that only the released rule ends a lease.
+    // In the rollout, the clock steps back a little.
     replace_oldest(&mut group, PROGRAMS);
     step_clock(&group, &proxy, -INTERVAL_MILLIS / 5);
     replace_oldest(&mut group, PROGRAMS);
