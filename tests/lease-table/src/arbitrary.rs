@@ -103,6 +103,11 @@ impl Worker {
             46 => request.latest = self.answer + random.below(2),
             47 => request.over = self.answer + random.below(10),
             48 => request.era = None,
+            49 => {
+                request.latest = self.answer.saturating_sub(random.below(2));
+                let number = request.number.saturating_sub(random.below(4));
+                request.elapsed = Some((number, Duration::ZERO));
+            }
             _ => {}
         }
         request

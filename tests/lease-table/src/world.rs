@@ -114,6 +114,8 @@ enum Event {
     Work(usize),
     Arrive(usize, Message, bool),
     Reply(usize, Reply),
+    /// The worker freezes for up to this many nanoseconds.
+    Freeze(usize, u64),
     Resume(usize),
     Fault,
     Look,
@@ -161,6 +163,9 @@ pub struct World<S: Store = Option<Table>> {
     mixes_terms: bool,
     /// Whether the faults include random plans, pins, drains and resumes.
     pub steers: bool,
+    /// Whether failovers aim at fresh grants, and the lost request then arrives once more. Random
+    /// faults hardly ever meet that closely.
+    pub loses_grants: bool,
     /// The percentage of new processes that run a bare `Machine` instead of a `Worker`.
     pub bare_percent: u64,
     /// Each new worker picks one of these weights for load balancing. A worker with weight 0 does
@@ -225,6 +230,7 @@ impl<S: Store> World<S> {
             partitions,
             mixes_terms: false,
             steers: false,
+            loses_grants: false,
             bare_percent: 0,
             weights: &[],
             has_jobs: false,
@@ -351,6 +357,7 @@ impl<S: Store> World<S> {
             Event::Wake(worker, _) | Event::Work(worker) | Event::Reply(worker, _) => {
                 self.deliver(worker, event);
             }
+            Event::Freeze(worker, longest) => self.freeze(worker, longest),
             Event::Resume(worker) => {
                 let Some(process) = self.processes.get_mut(&worker) else { return };
                 process.is_frozen = false;

@@ -10,6 +10,7 @@ mod leases;
 mod list;
 mod long_waits;
 mod moves;
+mod other_servers;
 mod pasting;
 mod placement;
 mod postgres;

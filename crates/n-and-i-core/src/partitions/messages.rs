@@ -124,8 +124,11 @@ pub struct Request {
     pub terms: Option<Terms>,
     /// The number of the sender's latest successful request, or 0, and the time since its answer by
     /// the sender's clock. [`Table::answer`](super::Table::answer) uses that time to advance the
-    /// table's own time if the clock that it is given is behind. The number is that of the request
-    /// that got the answer `latest`. `None` unless a `Machine` has built the request.
+    /// table's own time if the clock that it is given is behind. `None` unless a `Machine` has
+    /// built the request.
+    ///
+    /// A store that can lose writes unnoticed should pass this on. The table needs the number to
+    /// tell the renewal `latest` from a delayed request that has replaced it after a rollback.
     pub elapsed: Option<(u64, Duration)>,
 }
 

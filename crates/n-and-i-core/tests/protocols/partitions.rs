@@ -70,6 +70,23 @@ fn no_partition_has_two_owners_if_the_registry_cannot_detect_data_loss() {
 }
 
 #[test]
+fn no_partition_has_two_owners_if_a_request_is_repeated_after_a_hidden_failover() {
+    for seed in seeds(short_or_full(4, 120)) {
+        let messages = if seed % 2 == 0 { 12 } else { 1_000 };
+        let faults = Faults { messages, every: INTERVAL, is_sure: false };
+        let partitions = 5;
+        let mut world: World = World::new(seed, partitions, faults);
+        world.loses_grants = true;
+        world.steers = seed % 3 == 0;
+        (0..3).for_each(|_| world.start());
+        world.run(INTERVAL * 200);
+        world.recover();
+        world.run(INTERVAL * 18);
+        world.assert_settled();
+    }
+}
+
+#[test]
 fn no_partition_has_two_owners_if_workers_start_with_different_group_settings() {
     seeds(short_or_full(24, 60)).for_each(|seed| World::<Subject>::mix_terms(seed, 400));
 }

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use n_and_i_core::partitions::PartitionSet;
+use n_and_i_core::partitions::{Answer, PartitionSet};
 
+use super::network::{Message, Reply};
 use super::program::Program;
 use super::{Event, LENGTH, MICRO, Order, Store, World};
 
@@ -35,27 +36,11 @@ impl<S: Store> World<S> {
             3 if self.random.one_in(2) => self.crash(any),
             3 => self.input(any, Program::stop),
             4 | 5 => self.leave(any),
-            6 => {
-                let until = self.now + self.random.below(6 * LENGTH);
-                if let Some(process) = self.processes.get_mut(&any) {
-                    process.is_frozen = true;
-                    self.at(until, Event::Resume(any));
-                }
-            }
+            6 => self.freeze(any, 6 * LENGTH),
             7 if !self.mixes_terms => self.lose_data(),
             8 | 9 if !self.snapshots.is_empty() => {
-                // A failover, or a restart from the disk: the latest writes are lost.
-                let at = self.random.index(self.snapshots.len());
-                let (since, state) = self.snapshots[at].clone();
-                if is_sure || self.now - since < LENGTH / 10 {
-                    self.registry.go_back(&state);
-                    self.server += 1;
-                    self.snapshots.clear();
-                    if !is_sure {
-                        // The failover takes longer than the skew between the servers' clocks.
-                        (self.away_until, self.hangs) = (self.now + LENGTH / 20, false);
-                    }
-                }
+                let snapshot = self.random.index(self.snapshots.len());
+                self.fail_over(snapshot);
             }
             10 => {
                 self.away_until = self.now + self.random.below(3 * LENGTH);
@@ -66,6 +51,48 @@ impl<S: Store> World<S> {
             _ => {}
         }
         self.at(next, Event::Fault);
+    }
+
+    /// Freezes a worker for up to `longest` nanoseconds.
+    pub(super) fn freeze(&mut self, worker: usize, longest: u64) {
+        let until = self.now + self.random.below(longest);
+        if let Some(process) = self.processes.get_mut(&worker) {
+            process.is_frozen = true;
+            self.at(until, Event::Resume(worker));
+        }
+    }
+
+    /// Loses the writes since a snapshot, as a failover or a restart from the disk does. Does
+    /// nothing if the registry would hide a greater loss than the protocol assumes.
+    fn fail_over(&mut self, snapshot: usize) {
+        let Some(Faults { is_sure, .. }) = self.faults else { return };
+        let (since, state) = self.snapshots[snapshot].clone();
+        if is_sure || self.now - since < LENGTH / 10 {
+            self.registry.go_back(&state);
+            self.server += 1;
+            self.snapshots.clear();
+            if !is_sure {
+                // The failover takes longer than the skew between the servers' clocks.
+                (self.away_until, self.hangs) = (self.now + LENGTH / 20, false);
+            }
+        }
+    }
+
+    /// If the registry has just granted partitions with this reply, may lose that write in a
+    /// failover. A copy of the request then reaches the new primary.
+    pub(super) fn lose_grant(&mut self, worker: usize, request: &Message, reply: &Reply) {
+        let Reply::Lease(_, Some(Answer::Renewed(renewed))) = reply else { return };
+        let is_grant = renewed.has.as_ref().is_some_and(|granted| !granted.partitions.is_empty());
+        if !is_grant || self.faults.is_none() || !self.random.one_in(3) {
+            return;
+        }
+        self.fail_over(self.snapshots.len() - 1);
+        // The worker gets the reply, and then cannot confirm it for a while. Meanwhile the others
+        // can take the same partitions.
+        let longest = self.random.pick(&[LENGTH / 8, LENGTH, 4 * LENGTH]);
+        self.at(self.now + LENGTH / 20, Event::Freeze(worker, longest));
+        let late = self.away_until + self.random.below(longest);
+        self.at(late, Event::Arrive(worker, request.clone(), false));
     }
 
     /// May drain or resume the worker, or pin its partitions. A bare machine may get a plan that

@@ -108,6 +108,9 @@ impl<S: Store> World<S> {
             }
             Message::View(number, request) => Reply::View(*number, self.ask_view(request)),
         };
+        if self.loses_grants {
+            self.lose_grant(worker, message, &reply);
+        }
         if answers && !(self.faults.is_some_and(|faults| self.random.one_in(faults.messages))) {
             self.at(self.now + delay, Event::Reply(worker, reply));
         }

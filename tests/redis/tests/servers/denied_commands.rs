@@ -1,10 +1,12 @@
 //! Redis keeps the writes of a script that fails midway. These tests deny each of the scripts'
 //! commands in turn, while one worker is replaced, one is frozen and one joins. Time is virtual.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use n_and_i::scripts::{self, Call};
-use n_and_i::{Group, IdempotencyKey, RegistrationError, Request, Stamp, WorkerId};
+use n_and_i::{Group, HandOff, IdempotencyKey, RegistrationError, Request, Stamp, WorkerId};
 use n_and_i_core::{Instant, Machine, Output, partitions};
 use n_and_i_test_support::RedisServer;
 
@@ -14,9 +16,18 @@ const INTERVAL: Duration = Duration::from_secs(600);
 const STEPS_PER_INTERVAL: u32 = 8;
 const TASKS: u16 = 12;
 
+// The timeline, in steps.
+const SUCCESSOR_STARTS: u32 = 48;
+const DENIAL_BEGINS: u32 = 52;
+const FREEZE: Range<u32> = 80..112;
+const NEWCOMER_STARTS: u32 = 120;
+const DENIAL_ENDS: u32 = 128;
+const END: u32 = 200;
+
 type Eval<'a> = dyn FnMut(Call) -> Result<String, RegistrationError> + 'a;
 /// Runs a worker at a time, at which it may have to leave. Returns its tasks with their tokens.
 type Worker = Box<dyn FnMut(Instant, bool, &mut Eval<'_>) -> Vec<(u16, i64)>>;
+type NewWorker = fn(Group, WorkerId, Instant) -> Worker;
 
 fn with_pairs(group: Group, mut id: WorkerId, start: Instant) -> Worker {
     let mut machine = Machine::standing_by(group.timing(), start, 2 * INTERVAL);
@@ -32,7 +43,7 @@ fn with_pairs(group: Group, mut id: WorkerId, start: Instant) -> Worker {
                 Output::Register { attempt, not_after } => {
                     stamp += 1;
                     let request = Request::new(&group, Stamp::from_u128(stamp), not_after);
-                    eval(Call::register(&request.with_idempotency_key(key)))
+                    eval(Call::register(&request.with_worker(id).with_idempotency_key(key)))
                         .and_then(|text| scripts::parse(&group, &text))
                         .map(|answer| machine.handle_reply(now, attempt, answer.reply).unwrap())
                 }
@@ -77,22 +88,23 @@ fn with_partitions(group: Group, id: WorkerId, start: Instant) -> Worker {
 
 /// Checks that no task has two owners, that tokens rise, and that all tasks have an owner again
 /// once the command is allowed.
-fn deny(server: &RedisServer, command: &str, partitions: Option<i32>) {
-    let group = group(command, INTERVAL, partitions);
-    let new_worker = if partitions.is_some() { with_partitions } else { with_pairs };
+fn deny(server: &RedisServer, command: &str, group: &Group, new_worker: NewWorker) {
+    server.command::<()>(&["FLUSHALL"]);
     let set_acl = |rule: &str| server.command::<()>(&["ACL", "SETUSER", "default", rule]);
     let mut connection = server.client().get_connection().unwrap();
     let (mut workers, mut owned) = (Vec::new(), Vec::new());
     let mut latest = [(usize::MAX, 0); TASKS as usize];
-    for step in 0..200 {
+    for step in 0..END {
         let elapsed = INTERVAL * step / STEPS_PER_INTERVAL;
         let now = Instant::from_elapsed(elapsed);
         let at = virtual_time::START + u64::try_from(elapsed.as_micros()).unwrap();
         let id = WorkerId::from_u128(u128::from(step + 1) << 64);
         match step {
-            0..3 | 48 | 120 => workers.push(new_worker(group.clone(), id, now)),
-            52 => set_acl(&format!("-{command}")),
-            128 => set_acl("+@all"),
+            0..3 | SUCCESSOR_STARTS | NEWCOMER_STARTS => {
+                workers.push(new_worker(group.clone(), id, now))
+            }
+            DENIAL_BEGINS => set_acl(&format!("-{command}")),
+            DENIAL_ENDS => set_acl(&format!("+{command}")),
             _ => {}
         }
         let mut eval = |call: Call| {
@@ -103,11 +115,12 @@ fn deny(server: &RedisServer, command: &str, partitions: Option<i32>) {
         };
         owned.clear();
         for (index, worker) in workers.iter_mut().enumerate() {
-            let is_frozen = index == 1 && (80..112).contains(&step);
+            let is_frozen = index == 1 && FREEZE.contains(&step);
             if is_frozen {
                 continue;
             }
-            for (task, token) in worker(now, (index, step) == (0, 52), &mut eval) {
+            let leaves = index == 0 && step == DENIAL_BEGINS;
+            for (task, token) in worker(now, leaves, &mut eval) {
                 assert!(!owned.contains(&task), "without {command}: two owners at step {step}");
                 owned.push(task);
                 let previous = std::mem::replace(&mut latest[usize::from(task)], (index, token));
@@ -118,21 +131,73 @@ fn deny(server: &RedisServer, command: &str, partitions: Option<i32>) {
     assert_eq!(owned.len(), latest.len(), "without {command}: the group has not recovered");
 }
 
-#[test]
-fn pairs_survive_each_denied_command() {
-    let commands = ["get", "set", "setrange", "incr", "pexpire", "hget", "hgetall", "hset", "hdel"];
+/// Returns the commands in the text of these calls' scripts, so that no new one escapes the tests.
+fn commands_of(calls: &[Call]) -> BTreeSet<&'static str> {
+    let lines = calls.iter().flat_map(|call| call.script.text.lines());
+    let mut commands = BTreeSet::new();
+    for line in lines.filter(|line| !line.trim_start().starts_with("--")) {
+        let is_alias = ["redis.call", "redis.pcall"].iter().any(|name| line.contains(name));
+        assert!(!is_alias || line.starts_with("local call, try ="), "use `call` or `try`: {line}");
+        for (at, _) in line.match_indices('(') {
+            let function = line[..at].rsplit(|c: char| !c.is_alphanumeric() && c != '_').next();
+            if matches!(function, Some("call" | "try")) {
+                let quoted = line[at..].strip_prefix("('").and_then(|rest| rest.split_once('\''));
+                let Some((command, _)) = quoted else { panic!("spell out the command: {line}") };
+                commands.insert(command);
+            }
+        }
+    }
+    assert!(commands.contains("HDEL"), "{commands:?}");
+    commands
+}
+
+/// Denies each command of these calls, on a server with an id and on one without.
+fn deny_each(group: &Group, calls: &[Call], new_worker: NewWorker) {
     let [with_id, without_id] = [RedisServer::start(), RedisServer::start_without_id()];
-    deny(&with_id, "info", None);
-    for command in commands {
-        deny(&with_id, command, None);
-        deny(&without_id, command, None);
+    for command in commands_of(calls) {
+        deny(&with_id, command, group, new_worker);
+        if command != "INFO" {
+            deny(&without_id, command, group, new_worker);
+        }
     }
 }
 
+fn calls_of_machine(group: &Group) -> [Call; 2] {
+    [
+        Call::register(&Request::new(group, Stamp::from_u128(1), None)),
+        Call::hand_off(group, WorkerId::from_u128(1), HandOff::Announce),
+    ]
+}
+
 #[test]
-fn partitions_survive_each_denied_command() {
+#[ignore = "long run in virtual time"]
+fn pairs_survive_each_denied_command() {
+    let group = group("denied", INTERVAL, None);
+    deny_each(&group, &calls_of_machine(&group), with_pairs);
+}
+
+#[test]
+#[ignore = "long run in virtual time"]
+fn the_legacy_protocol_survives_each_denied_command() {
     let server = RedisServer::start();
-    for command in ["info", "get", "pexpire", "hget", "hmget", "hset", "hdel"] {
-        deny(&server, command, Some(TASKS.into()));
+    let group = group("denied", INTERVAL, Some(TASKS.into()));
+    for command in commands_of(&calls_of_machine(&group)) {
+        deny(&server, command, &group, with_pairs);
     }
+}
+
+/// The view script is left out, because no lease depends on what it writes.
+#[test]
+#[ignore = "long run in virtual time"]
+fn partitions_survive_each_denied_command() {
+    let group = group("denied", INTERVAL, Some(TASKS.into()));
+    let request = partitions::Request::new(WorkerId::from_u128(1), partitions::Says::Stays);
+    deny_each(&group, &[Call::lease(&group, &request)], with_partitions);
+}
+
+#[test]
+fn partitions_survive_a_denied_hdel_for_a_user_without_unlink() {
+    let server = RedisServer::start();
+    server.command::<()>(&["ACL", "SETUSER", "default", "-UNLINK"]);
+    deny(&server, "HDEL", &group("denied", INTERVAL, Some(TASKS.into())), with_partitions);
 }

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::thread;
 
-/// A proxy that rewrites requests. Its threads exit with their connections or the process.
+/// A proxy that rewrites requests and replies. Its threads exit with their connections or the process.
 #[derive(Debug)]
 pub(super) struct Service {
     port: u16,
@@ -25,6 +25,10 @@ impl Service {
             }
         });
         Self { port }
+    }
+
+    pub(super) fn port(&self) -> u16 {
+        self.port
     }
 
     pub(super) fn url(&self) -> String {

@@ -71,12 +71,19 @@ end
 local function lacks_renewal(record)
   if record and request.latest_answer > record.answer then
     return true
+  elseif request.latest_request == 0 then
+    -- A custom registry may not pass that number on.
+    return false
   elseif request.latest_answer <= state.watermark then
-    -- The renewal has expired, so the caller may have been evicted since.
+    -- The renewal has expired, so the caller may have been evicted since. Confirming it gives the
+    -- caller no lease, and makes it ask for its assignment again.
     return false
   elseif not record then
+    -- A departure deletes the record, and the caller retries if it misses the answer.
     return request.intent ~= 'leaves'
   end
+  -- If the record is from a later request, the caller has missed that answer. That request named the
+  -- same renewal, and has passed this check.
   return tonumber(record.number) <= request.latest_request and record.answer ~= request.latest_answer
 end
 

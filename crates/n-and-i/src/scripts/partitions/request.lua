@@ -55,7 +55,7 @@ local function read_optional_arguments()
   request.is_drained = ARGV[15] == '1'
   -- From a standby: an answer since which every healthy worker has renewed. Otherwise 0.
   request.overdue = (ARGV[16] or '0') + 0
-  -- The number of the request that got `latest_answer`.
+  -- The number of the request that got `latest_answer`, or 0 if that is unknown.
   request.latest_request = (ARGV[17] or '0') + 0
 end
 

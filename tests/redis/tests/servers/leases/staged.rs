@@ -8,15 +8,20 @@ use std::task::{Context, Poll, Waker};
 use n_and_i::partitions::{ViewReply, ViewRequest};
 use n_and_i::scripts::{self, Answer, Call, Client};
 use n_and_i::{Group, RegistrationError, ServerTime};
+use n_and_i_test_support::portability::enforce;
 use redis::Connection;
 
-use crate::portability::enforce;
+/// The commit and the lease script of a release.
+type Release = (&'static str, &'static str);
 
-const RELEASED: &str = include_str!("../../../../released/scripts/leases.lua");
+pub(super) const OF_601FC46: Release =
+    ("601fc46", include_str!("../../../../released/scripts/leases.lua"));
+pub(super) const OF_46EC94AB: Release =
+    ("46ec94ab", include_str!("../../../../released/scripts/leases-46ec94ab.lua"));
 
 thread_local! {
     /// The hashes of the scripts on this thread's server.
-    static LOADED: RefCell<BTreeMap<(&'static str, bool), String>> = RefCell::default();
+    static LOADED: RefCell<BTreeMap<&'static str, String>> = RefCell::default();
 }
 
 pub(super) struct Staged<'a> {
@@ -35,18 +40,18 @@ impl Staged<'_> {
 
     /// Runs the call's script.
     pub(super) fn eval(&mut self, call: &Call) -> String {
-        let is_released = false;
-        self.eval_version(call, is_released)
+        self.eval_version(call, None)
     }
 
-    /// Runs the call's script, or the lease script of release 601fc46 if `is_released`.
-    pub(super) fn eval_version(&mut self, call: &Call, is_released: bool) -> String {
+    /// Runs the call's script, or the lease script of a release.
+    pub(super) fn eval_version(&mut self, call: &Call, release: Option<Release>) -> String {
         let hash = LOADED.with_borrow_mut(|loaded| {
-            let load = || {
-                let text = if is_released { RELEASED } else { &enforce(call.script.text) };
-                Self::load(self.connection, text)
+            let load = || match release {
+                Some((_, text)) => Self::load(self.connection, text),
+                None => Self::load(self.connection, &enforce(call.script.text)),
             };
-            loaded.entry((call.script.sha1, is_released)).or_insert_with(load).clone()
+            let version = release.map_or(call.script.sha1, |(commit, _)| commit);
+            loaded.entry(version).or_insert_with(load).clone()
         });
         let micros = self.at.as_micros();
         let run = redis::pipe()

@@ -5,8 +5,6 @@
 //!   `find` cannot start past the end.
 //! - Dragonfly's `TIME` returns numbers.
 
-use n_and_i_test_support::RedisServer;
-
 const GUARD: &str = "
 local function guard(run)
   return function(...)
@@ -36,8 +34,12 @@ end
 ";
 
 /// Returns `script` with these checks.
-pub(crate) fn enforce(script: &str) -> String {
-    let script = script.replace("call('TIME')", "as_numbers(call('TIME'))");
+pub fn enforce(script: &str) -> String {
+    let mut script = script.to_owned();
+    // The script of `inspect` runs its commands through `ask`.
+    for time in ["call('TIME')", "ask('TIME')"] {
+        script = script.replace(time, &format!("as_numbers({time})"));
+    }
     let lines: Vec<_> = script.lines().map(check_left_operands).collect();
     format!("{GUARD}{}", lines.join("\n"))
 }
@@ -55,7 +57,7 @@ fn check_left_operands(line: &str) -> String {
 
 #[test]
 fn an_instrumented_script_rejects_what_is_not_portable() {
-    let server = RedisServer::start();
+    let server = crate::RedisServer::start();
     for (expression, expected) in [
         ("redis.pcall('PEXPIRE', 'key', 70000 / 2)", "unformatted number in PEXPIRE"),
         ("'010' + 0", "leading zero"),
