@@ -74,6 +74,7 @@ impl Problem {
             (Self::WorkNotDone, false) => &[
                 "Read `Machine::lease` or `deadline` anew: a renewal extends it without an output.",
                 "Send every `Output::Register`, pass every input on, and wake up by `poll_timeout`.",
+                "With a `RedisWorker`, poll at each `Action::ScheduleAt`, and after each reply.",
                 "Create the `Machine` from the test's `Config`, and work on all tasks.",
                 "Call `Host::write` and `Host::complete`. For rare jobs, see `with_work_timeout`.",
             ],

@@ -5,6 +5,7 @@
 mod misuse;
 mod pairs;
 mod partitions;
+mod redis_worker;
 
 use n_and_i_sim::embedding::{Failure, Problem, Report};
 

@@ -87,7 +87,8 @@ impl Purpose {
             Self::Register(..) => echo::register(),
             Self::HandOff(..) | Self::Release(_) => echo::hand_off(),
         };
-        // Random, because other workers may use the same connection.
+        // The echo is random, because other workers may use the same connection. The call must
+        // have all optional arguments, or the script would take the echo for one of them.
         call.arguments.push(format!("{:032x}", random()?));
         Ok(call)
     }

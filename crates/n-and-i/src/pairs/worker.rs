@@ -62,6 +62,8 @@ pub enum Action {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Shutdown {
     NotRequested,
+    /// The caller wants to leave, but the machine does not know yet.
+    Requested,
     Leaving,
     /// The worker has sent its place to Redis, and waits for the reply.
     Releasing {
@@ -133,10 +135,9 @@ impl RedisWorker {
     /// dropped or its deadline has passed, which is within one and a half intervals of `Expire`.
     #[doc(alias = "shutdown")]
     pub fn handle_leave(&mut self, now: Instant) {
-        let now = self.shared.advance(now);
+        self.shared.advance(now);
         if self.shutdown == Shutdown::NotRequested {
-            self.shutdown = Shutdown::Leaving;
-            super::begin_leaving(&mut self.shared.lock().machine, now);
+            self.shutdown = Shutdown::Requested;
         }
     }
 
@@ -161,8 +162,7 @@ impl RedisWorker {
         if let Some(problem) = self.problems.pop() {
             return Some(Action::Warn(problem));
         }
-        let output = self.shared.lock().machine.poll_output();
-        if let Some(output) = output {
+        if let Some(output) = self.poll_machine(now) {
             return self.translate(now, output);
         }
         if let Some((purpose, error)) = self.repeat.take()
@@ -172,6 +172,24 @@ impl RedisWorker {
             return Some(Action::Send(Command { first_error: Some(error), ..command }));
         }
         self.wait_or_stop(now)
+    }
+
+    /// Returns the machine's next output, and passes a requested shutdown on to the machine.
+    fn poll_machine(&mut self, now: Instant) -> Option<Output> {
+        let machine = &mut self.shared.lock().machine;
+        if self.shutdown == Shutdown::Requested {
+            // The machine gives up its hand-off if it emits the `Expire` of a rebalance during the
+            // shutdown, so take its pending outputs first. A worker without a lease has nothing to
+            // hand over, and must not disturb the group with one more request.
+            if machine.lease().is_some()
+                && let Some(output) = machine.poll_output()
+            {
+                return Some(output);
+            }
+            self.shutdown = Shutdown::Leaving;
+            super::begin_leaving(machine, now);
+        }
+        machine.poll_output()
     }
 
     fn translate(&mut self, now: Instant, output: Output) -> Option<Action> {
@@ -253,9 +271,8 @@ impl RedisWorker {
             }
             Purpose::HandOff(attempt, _) => {
                 let reply = scripts::parse_hand_off(&self.group, text)?;
-                if let Ok(Some(predecessor)) = machine.handle_hand_off(now, attempt, reply) {
-                    self.identity.inherit(predecessor);
-                }
+                // This returns the predecessor's id, which only the legacy protocol needs.
+                _ = machine.handle_hand_off(now, attempt, reply);
             }
             Purpose::Release(_) => self.shutdown = Shutdown::Releasing { until: now },
         }

@@ -172,6 +172,27 @@ fn a_rebalance_yields_only_whole_pairs_and_a_hand_off_may_follow_at_once() {
 }
 
 #[test]
+fn a_shutdown_between_a_rebalancing_reply_and_the_next_poll_keeps_the_hand_off() {
+    let mut scene = Scene::settled(&config().with_announced_stop(false));
+    scene.replicas = 3;
+    let registration = scene.command();
+    scene.answer(registration);
+    scene.leave();
+    assert_eq!(scene.run(INTERVAL), ["Rebalancing", "release", "exit"]);
+}
+
+#[test]
+fn a_worker_without_a_lease_stops_without_another_command() {
+    let mut frozen = Scene::settled(&config());
+    frozen.now = frozen.now.saturating_add(3 * INTERVAL);
+    for mut scene in [Scene::new(&config()), frozen] {
+        scene.leave();
+        assert!(scene.command_before(scene.now.saturating_add(INTERVAL)).is_none());
+        assert_eq!(scene.log.last().unwrap(), "exit");
+    }
+}
+
+#[test]
 fn a_shutdown_survives_a_dead_connection_and_waits_for_the_guard() {
     let mut scene = Scene::settled(&config());
     let job = scene.job();
@@ -224,4 +245,15 @@ fn each_problem_is_reported_once_a_minute() {
 
     let mut scene = Scene::new(&config().with_prefix("jobs\n").unwrap());
     assert!(scene.run(INTERVAL)[0].starts_with("name or prefix has stray characters"));
+}
+
+#[test]
+fn each_problem_begins_with_the_message_of_an_event() {
+    let events = include_str!("../../src/telemetry/events.rs");
+    let reports = include_str!("../../src/pairs/problems.rs").split(".report(").skip(1);
+    let kinds: Vec<_> = reports.map(|arguments| arguments.split('"').nth(1).unwrap()).collect();
+    assert!(kinds.contains(&"lease expired"), "{kinds:?}");
+    for kind in kinds {
+        assert!(events.contains(&format!("{kind:?}")), "no event says {kind:?}");
+    }
 }

@@ -1,5 +1,7 @@
 //! `RedisWorker` and the async driver under the same seeded faults, on the real scripts in virtual
-//! time.
+//! time. The scripts run under the imitation of other Luas.
+
+mod real_clients;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::pending;
@@ -13,14 +15,15 @@ use n_and_i::{
     Config, Group, HandOff, HandOffReply, Left, Pair, Registered, RegistrationError, Registry,
     Request, Stamp, WorkerId,
 };
-use n_and_i_test_support::{Ledger, RedisServer, paused};
+use n_and_i_lease_table_tests::world::seeds;
+use n_and_i_test_support::{Ledger, RedisServer, paused, portability};
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::virtual_time::{START, try_eval};
+use crate::virtual_time::{Replica, START, try_eval};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const STEP: Duration = Duration::from_millis(100);
@@ -49,6 +52,10 @@ enum Fault {
     Hang,
     Outage,
     SlowLink,
+    /// Loses up to three intervals of writes.
+    Failover,
+    ClockForward,
+    ClockBack,
 }
 
 struct World {
@@ -62,6 +69,8 @@ struct Server {
     connection: redis::Connection,
     /// The text for each hash.
     cached_scripts: BTreeMap<String, String>,
+    /// The time that the server's clock gives to the start of the test, in microseconds.
+    clock_origin: u64,
     loses_reply: bool,
     hangs_until: Instant,
     down_until: Instant,
@@ -72,7 +81,31 @@ fn config() -> Config {
     Config::new("embedded", INTERVAL).unwrap()
 }
 
+/// Makes a script fail if it is not portable, or if it reads the echo as one of its own arguments.
+fn instrument(script: &str) -> String {
+    const WRAPPER: &str = "local reply = (function() ";
+    const HIDE_ECHO: &str = "local ARGV = setmetatable({}, { __index = function(_, at)
+        assert(at < #ARGV, 'the script reads the echo')
+        return ARGV[at]
+    end }) ";
+    let has_echo = script.contains("#ARGV");
+    assert_eq!(script.starts_with(WRAPPER), has_echo);
+    portability::enforce(&script.replace(WRAPPER, &format!("{WRAPPER}{HIDE_ECHO}")))
+}
+
 impl World {
+    /// Stops replicating now, and promotes that replica at `at`.
+    async fn fail_over(&self, redis: &RedisServer, at: Instant) {
+        let replica = Replica::of(&mut self.server.lock().unwrap().connection);
+        sleep_until(at).await;
+        let server = &mut *self.server.lock().unwrap();
+        replica.restore(&mut server.connection);
+        server.cached_scripts.clear();
+        // A promotion changes the replication id.
+        redis.command::<()>(&["REPLICAOF", "127.0.0.1", &redis.port().to_string()]);
+        redis.command::<()>(&["REPLICAOF", "NO", "ONE"]);
+    }
+
     fn now(&self) -> n_and_i::Instant {
         n_and_i::Instant::from_elapsed(self.start.elapsed())
     }
@@ -102,14 +135,13 @@ impl World {
         }
         let script = if words[0] == "EVAL" {
             let hash = redis::Script::new(&words[1]).get_hash().into();
-            server.cached_scripts.insert(hash, words[1].clone());
-            &words[1]
+            server.cached_scripts.entry(hash).or_insert_with(|| instrument(&words[1]))
         } else {
             server.cached_scripts.get(&words[1]).ok_or("NOSCRIPT")?
         };
         let mut call = Call::register(&Request::new(config().group(), Stamp::from_u128(0), None));
         call.arguments = words[4..].to_vec();
-        let at = START + self.now().as_nanos() / 1_000;
+        let at = server.clock_origin + self.now().as_nanos() / 1_000;
         let reply = try_eval(&mut server.connection, script, &call, at).unwrap();
         if std::mem::take(&mut server.loses_reply) { Err("reset".into()) } else { Ok(reply) }
     }
@@ -250,6 +282,7 @@ async fn served(redis: &RedisServer, kinds: &[Kind], faults: &[Fault], seed: u64
     let server = Mutex::new(Server {
         connection: redis.client().get_connection().unwrap(),
         cached_scripts: BTreeMap::new(),
+        clock_origin: START,
         loses_reply: false,
         hangs_until: start,
         down_until: start,
@@ -273,7 +306,9 @@ async fn served(redis: &RedisServer, kinds: &[Kind], faults: &[Fault], seed: u64
 
     let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
     for _ in 0..12 {
-        let until = Instant::now() + INTERVAL.mul_f64(random.random_range(0.0..3.0));
+        let length = INTERVAL.mul_f64(random.random_range(0.0..3.0));
+        let until = Instant::now() + length;
+        let micros = u64::try_from(length.as_micros()).unwrap();
         match faults[random.random_range(..faults.len())] {
             Fault::Rollout => {
                 workers.extend(new_workers.next());
@@ -292,6 +327,10 @@ async fn served(redis: &RedisServer, kinds: &[Kind], faults: &[Fault], seed: u64
             Fault::Hang => world.server.lock().unwrap().hangs_until = until,
             Fault::Outage => world.server.lock().unwrap().down_until = until,
             Fault::SlowLink => world.server.lock().unwrap().slow_until = until,
+            Fault::Failover => world.fail_over(redis, until).await,
+            Fault::ClockForward => world.server.lock().unwrap().clock_origin += micros,
+            // A step of an interval would set the fencing tokens back, by which the ledger checks.
+            Fault::ClockBack => world.server.lock().unwrap().clock_origin -= micros / 6,
         }
         sleep(INTERVAL.mul_f64(8.0 * random.random::<f64>().powi(2))).await;
     }
@@ -305,14 +344,19 @@ async fn served(redis: &RedisServer, kinds: &[Kind], faults: &[Fault], seed: u64
     (writes_per_task * STEP).div_duration_f64(settled.elapsed())
 }
 
-fn assert_serves_as_much_as_the_async_driver(faults: &[Fault], seeds: u32, margin: f64) {
+fn assert_serves_as_much_as_the_async_driver(
+    redis: &RedisServer,
+    faults: &[Fault],
+    runs: u64,
+    margin: f64,
+) {
     use Kind::{Async, Blocking, EventLoop};
-    let redis = RedisServer::start();
     let mean = |kinds: &[Kind]| {
-        let sum: f64 = (0..seeds).map(|seed| served(&redis, kinds, faults, seed.into())).sum();
-        sum / f64::from(seeds)
+        let parts: Vec<_> = seeds(runs).map(|seed| served(redis, kinds, faults, seed)).collect();
+        parts.iter().sum::<f64>() / f64::from(u32::try_from(parts.len()).unwrap())
     };
     let expected = mean(&[Async]);
+    assert!(expected > 0.1, "the async driver serves only {expected:.4}");
     for kinds in [&[EventLoop][..], &[Blocking], &[Async, EventLoop, Async, Blocking]] {
         let served = mean(kinds);
         println!("{kinds:?} serves {served:.4}, and the async driver {expected:.4}");
@@ -323,7 +367,7 @@ fn assert_serves_as_much_as_the_async_driver(faults: &[Fault], seeds: u32, margi
 #[test]
 fn hand_offs_and_retries_cost_no_more_than_with_the_async_driver() {
     let faults = [Fault::Rollout, Fault::LostReply, Fault::ScriptFlush];
-    assert_serves_as_much_as_the_async_driver(&faults, 2, 0.005);
+    assert_serves_as_much_as_the_async_driver(&RedisServer::start(), &faults, 2, 0.005);
 }
 
 /// Without the echo in the replies, this seed lets a worker write after its successor.
@@ -339,5 +383,18 @@ fn overlapping_faults_cost_about_as_much_as_with_the_async_driver() {
     use Fault::{Crash, DataLoss, Hang, LostReply, Outage, Rollout, ScriptFlush, SlowLink};
     let faults =
         [Rollout, Rollout, LostReply, ScriptFlush, Crash, DataLoss, Hang, Outage, SlowLink];
-    assert_serves_as_much_as_the_async_driver(&faults, 8, 0.02);
+    assert_serves_as_much_as_the_async_driver(&RedisServer::start(), &faults, 8, 0.02);
+}
+
+#[test]
+#[ignore = "long search"]
+fn failovers_and_clock_steps_cost_about_as_much_as_with_the_async_driver() {
+    use Fault::{ClockBack, ClockForward, Failover, LostReply, Rollout};
+    for redis in [RedisServer::start(), RedisServer::start_without_id()] {
+        // The guarantees exclude some combinations of a step back with a failover or a step forward.
+        for faults in [[Rollout, Failover, ClockForward], [Rollout, LostReply, ClockBack]] {
+            println!("{faults:?}");
+            assert_serves_as_much_as_the_async_driver(&redis, &faults, 3, 0.02);
+        }
+    }
 }
