@@ -4,6 +4,9 @@
 //! - In gopher-lua, arithmetic reads `'010'` as octal, the iterator of `gmatch` needs its state, and
 //!   `find` cannot start past the end.
 //! - Dragonfly's `TIME` returns numbers.
+//!
+//! The checks miss a padded number as a right operand or as a function's argument, and method calls
+//! such as `text:gmatch()`.
 
 const GUARD: &str = "
 local function guard(run)

@@ -127,8 +127,9 @@ pub struct Request {
     /// table's own time if the clock that it is given is behind. `None` unless a `Machine` has
     /// built the request.
     ///
-    /// A store that can lose writes unnoticed should pass this on. The table needs the number to
-    /// tell the renewal `latest` from a delayed request that has replaced it after a rollback.
+    /// A store that can lose writes unnoticed should pass this on, with all other fields. The table
+    /// needs the number to tell the renewal `latest` from a delayed request that has replaced it
+    /// after a rollback.
     pub elapsed: Option<(u64, Duration)>,
 }
 

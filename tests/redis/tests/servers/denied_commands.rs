@@ -86,9 +86,33 @@ fn with_partitions(group: Group, id: WorkerId, start: Instant) -> Worker {
     })
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Denial {
+    ByAcl,
+    /// The script's later commands fail too, so it cannot clean up. Kvrocks stores each command by
+    /// itself, so a full disk or a crash does that there.
+    WithAllLaterCommands,
+}
+
+/// Returns a script whose commands fail, from the first use of `command` on.
+fn cut_at(command: &str, script: &str) -> String {
+    format!(
+        "local has_failed = false
+         local function cut(run)
+           return function(name, ...)
+             has_failed = has_failed or name == '{command}'
+             return run(has_failed and 'FAILS' or name, ...)
+           end
+         end
+         local redis = setmetatable({{ call = cut(redis.call), pcall = cut(redis.pcall) }}, {{ __index = redis }})
+         {script}"
+    )
+}
+
 /// Checks that no task has two owners, that tokens rise, and that all tasks have an owner again
 /// once the command is allowed.
-fn deny(server: &RedisServer, command: &str, group: &Group, new_worker: NewWorker) {
+fn deny(server: &RedisServer, command: &str, denial: Denial, group: &Group, new_worker: NewWorker) {
+    println!("{command}, {denial:?}");
     server.command::<()>(&["FLUSHALL"]);
     let set_acl = |rule: &str| server.command::<()>(&["ACL", "SETUSER", "default", rule]);
     let mut connection = server.client().get_connection().unwrap();
@@ -103,12 +127,15 @@ fn deny(server: &RedisServer, command: &str, group: &Group, new_worker: NewWorke
             0..3 | SUCCESSOR_STARTS | NEWCOMER_STARTS => {
                 workers.push(new_worker(group.clone(), id, now))
             }
-            DENIAL_BEGINS => set_acl(&format!("-{command}")),
-            DENIAL_ENDS => set_acl(&format!("+{command}")),
+            DENIAL_BEGINS if denial == Denial::ByAcl => set_acl(&format!("-{command}")),
+            DENIAL_ENDS if denial == Denial::ByAcl => set_acl(&format!("+{command}")),
             _ => {}
         }
+        let is_cut =
+            denial == Denial::WithAllLaterCommands && (DENIAL_BEGINS..DENIAL_ENDS).contains(&step);
         let mut eval = |call: Call| {
-            virtual_time::try_eval(&mut connection, call.script.text, &call, at).map_err(|error| {
+            let script = if is_cut { &cut_at(command, call.script.text) } else { call.script.text };
+            virtual_time::try_eval(&mut connection, script, &call, at).map_err(|error| {
                 let words = [error.code(), error.detail()].map(Option::unwrap_or_default);
                 scripts::server_error(words.join(" "))
             })
@@ -136,11 +163,14 @@ fn commands_of(calls: &[Call]) -> BTreeSet<&'static str> {
     let lines = calls.iter().flat_map(|call| call.script.text.lines());
     let mut commands = BTreeSet::new();
     for line in lines.filter(|line| !line.trim_start().starts_with("--")) {
-        let is_alias = ["redis.call", "redis.pcall"].iter().any(|name| line.contains(name));
+        // Under another name, a command would go unnoticed.
+        let without_calls = line.replace("call(", "");
+        let is_alias =
+            without_calls.contains("redis.call") || without_calls.contains("redis.pcall");
         assert!(!is_alias || line.starts_with("local call, try ="), "use `call` or `try`: {line}");
         for (at, _) in line.match_indices('(') {
             let function = line[..at].rsplit(|c: char| !c.is_alphanumeric() && c != '_').next();
-            if matches!(function, Some("call" | "try")) {
+            if matches!(function, Some("call" | "pcall" | "try")) {
                 let quoted = line[at..].strip_prefix("('").and_then(|rest| rest.split_once('\''));
                 let Some((command, _)) = quoted else { panic!("spell out the command: {line}") };
                 commands.insert(command);
@@ -155,9 +185,11 @@ fn commands_of(calls: &[Call]) -> BTreeSet<&'static str> {
 fn deny_each(group: &Group, calls: &[Call], new_worker: NewWorker) {
     let [with_id, without_id] = [RedisServer::start(), RedisServer::start_without_id()];
     for command in commands_of(calls) {
-        deny(&with_id, command, group, new_worker);
+        deny(&with_id, command, Denial::ByAcl, group, new_worker);
         if command != "INFO" {
-            deny(&without_id, command, group, new_worker);
+            for denial in [Denial::ByAcl, Denial::WithAllLaterCommands] {
+                deny(&without_id, command, denial, group, new_worker);
+            }
         }
     }
 }
@@ -182,7 +214,7 @@ fn the_legacy_protocol_survives_each_denied_command() {
     let server = RedisServer::start();
     let group = group("denied", INTERVAL, Some(TASKS.into()));
     for command in commands_of(&calls_of_machine(&group)) {
-        deny(&server, command, &group, with_pairs);
+        deny(&server, command, Denial::ByAcl, &group, with_pairs);
     }
 }
 
@@ -199,5 +231,11 @@ fn partitions_survive_each_denied_command() {
 fn partitions_survive_a_denied_hdel_for_a_user_without_unlink() {
     let server = RedisServer::start();
     server.command::<()>(&["ACL", "SETUSER", "default", "-UNLINK"]);
-    deny(&server, "HDEL", &group("denied", INTERVAL, Some(TASKS.into())), with_partitions);
+    deny(
+        &server,
+        "HDEL",
+        Denial::ByAcl,
+        &group("denied", INTERVAL, Some(TASKS.into())),
+        with_partitions,
+    );
 }

@@ -80,8 +80,11 @@ fn an_active_active_database_is_a_finding() {
     let without_id = Service::start(server.port(), b"('INFO'", b"('AUTH'");
     // The proxy turns `INFO crdt` into a command of the same length, which returns this text.
     server.command::<()>(&["SET", "CRDTS", "# CRDT Context\r\ncrdt_replid:1\r\n"]);
-    let service =
-        Service::start(without_id.port(), b"$4\r\nINFO\r\n$4\r\ncrdt", b"$3\r\nGET\r\n$5\r\nCRDTS");
+    let service = Service::start(
+        without_id.port(),
+        b"*2\r\n$4\r\nINFO\r\n$4\r\ncrdt",
+        b"*2\r\n$3\r\nGET\r\n$5\r\nCRDTS",
+    );
     for options in [&[][..], &["--partitions", "12"]] {
         assert_problems(&report(&without_id.url(), options), &[]);
         assert_problems(&report(&service.url(), options), &["this database is active-active"]);

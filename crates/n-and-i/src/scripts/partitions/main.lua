@@ -93,7 +93,7 @@ end
 
 -- Opens the table, serves the caller and saves the changes. Returns the script's reply.
 local function answer()
-  read_optional_arguments()
+  read_remaining_arguments()
   local refusal = open_table()
   if refusal then
     return refusal

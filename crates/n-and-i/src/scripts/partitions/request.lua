@@ -21,9 +21,10 @@ local request = {
   worker = ARGV[2],
   -- A sequence number. It is zero-padded, so it compares as text.
   number = ARGV[3],
-  -- The table's era and the revision of the worker's assignment, as the worker last saw them.
+  -- The table's era and the revision of the worker's assignment, as the worker last saw them. The
+  -- fast path compares the revision as text, which is cheaper than converting it.
   era = ARGV[4],
-  revision = tonumber(ARGV[5]),
+  padded_revision = ARGV[5],
   -- The expiry watermark, zero-padded. The table numbers its answers, and the worker has waited
   -- long enough to know that all leases from answers up to this one have expired.
   watermark = ARGV[6],
@@ -34,7 +35,9 @@ local request = {
   is_plain = not ARGV[8],
 }
 
-local function read_optional_arguments()
+-- Reads what only the slow path needs.
+local function read_remaining_arguments()
+  request.revision = tonumber(request.padded_revision)
   -- The latest answer that renewed the worker's lease, and the greatest fencing token that the
   -- worker knows.
   request.latest_answer = (ARGV[8] or '0') + 0

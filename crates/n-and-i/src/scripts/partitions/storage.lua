@@ -116,29 +116,47 @@ local function stage_table()
   end
 end
 
+-- Returns a header with which the table has expired, so that the next request starts a new era.
+local function expired_header()
+  state.last_request = 0
+  return layout.encode_header(state)
+end
+
 -- Writes in batches, because `unpack` is limited by Lua's stack. Each `call` must spell out its
 -- command: `n-and-i inspect` reads the failing source line to name a missing permission.
+--
+-- The server keeps the writes of a script that fails. If HDEL does, a departed worker's record still
+-- lists partitions that are now free. So a change that stops midway must leave the table expired.
 local function write_fields()
-  local writes, deletes = {}, {}
+  local writes, deletes = { 'table', changed_fields.table }, {}
   for name, value in pairs(changed_fields) do
-    if value then
+    if not value then
+      deletes[#deletes + 1] = name
+    elseif name ~= 'table' then
       writes[#writes + 1] = name
       writes[#writes + 1] = value
-    else
-      deletes[#deletes + 1] = name
     end
+  end
+  -- Redis lets a script write after a failed command. Kvrocks, which has no id, stores each command
+  -- by itself, so a full disk or a crash can cut off all the rest. On such a server the first command
+  -- expires the table, and an extra one at the end restores it.
+  local may_be_cut_off = state.server == NO_SERVER_ID and (#deletes > 0 or #writes > 1000)
+  if may_be_cut_off then
+    writes[2] = expired_header()
   end
   for at = 1, #writes, 1000 do
     call('HSET', key, unpack(writes, at, min(at + 999, #writes)))
   end
   for at = 1, #deletes, 1000 do
-    if is_error(try('HDEL', key, unpack(deletes, at, min(at + 999, #deletes)))) then
-      -- Redis keeps the writes above, so a departed worker's record would still list partitions
-      -- that are now free. Let the table expire, which starts a new era, and then raise the error.
-      state.last_request = 0
-      call('HSET', key, 'table', layout.encode_header(state))
-      call('HDEL', key, deletes[at])
+    local last = min(at + 999, #deletes)
+    if is_error(try('HDEL', key, unpack(deletes, at, last))) then
+      call('HSET', key, 'table', expired_header())
+      -- The repeat raises the error, with this line's number.
+      call('HDEL', key, unpack(deletes, at, last))
     end
+  end
+  if may_be_cut_off then
+    call('HSET', key, 'table', changed_fields.table)
   end
 end
 
