@@ -304,7 +304,8 @@ impl<'e> Operator<'e> {
             State::Killed => {
                 let description = format!(
                     "the loop of process {} does not exit. Pass `Shutdown` on, and return `None` once \
-                     `is_stopped` is true",
+                     `is_stopped` is true. With a `RedisWorker`, call `handle_leave`, and poll until \
+                     `Action::Stopped`",
                     port.number
                 );
                 ledger.fail(Problem::BrokenLoop, None, description);

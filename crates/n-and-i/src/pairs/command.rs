@@ -35,10 +35,8 @@ impl Command {
 
     /// Returns a reply without its [`echo`]. Fails if it answers another command.
     pub(super) fn strip_echo<'a>(&self, reply: &'a str) -> Result<&'a str, RegistrationError> {
-        const FOREIGN: &str =
-            "the reply is not this command's: close the connection after each error";
         let own = self.call.arguments.last().and_then(|echo| reply.strip_prefix(echo));
-        own.map(str::trim_start).ok_or_else(|| RegistrationError::Unknown(FOREIGN.into()))
+        own.map(str::trim_start).ok_or_else(|| RegistrationError::Unknown(ForeignReply.into()))
     }
 
     /// Returns the request, for the simulator, which runs no Lua.
@@ -53,6 +51,10 @@ impl fmt::Debug for Command {
         f.debug_struct("Command").field("purpose", &self.purpose).finish_non_exhaustive()
     }
 }
+
+#[derive(Debug, thiserror::Error)]
+#[error("the reply is not this command's: close the connection after each error")]
+pub(super) struct ForeignReply;
 
 /// The machine's request behind a command.
 #[doc(hidden)]

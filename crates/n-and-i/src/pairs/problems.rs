@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use n_and_i_core::{Diagnostic, Instant};
 
+use super::command::ForeignReply;
 use crate::config::{Group, Refused};
 use crate::registry::{Registered, RegistrationError, Warning};
 use crate::telemetry::events::{LONGEST_USUAL_INTERVAL, has_stray_characters, printable};
@@ -19,6 +20,12 @@ const PAUSE: Duration = Duration::from_secs(60);
 /// `docs/reference/events-and-metrics.md`. A worker reports each kind at most once a minute.
 #[derive(Debug)]
 pub struct Problem(String);
+
+impl Problem {
+    fn new(kind: &str, details: impl fmt::Display) -> Self {
+        Self(format!("{kind}: {}", printable(&details)))
+    }
+}
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -50,13 +57,17 @@ impl Problems {
     }
 
     pub(super) fn report_failure(&mut self, now: Instant, error: &RegistrationError) {
-        let details: &dyn fmt::Display = match error {
+        // A timeout often precedes the error that explains it, so each cause has its own pause.
+        let (cause, details): (_, &dyn fmt::Display) = match error {
+            RegistrationError::NoAnswer => ("timeout", &"no reply in time"),
+            RegistrationError::Unknown(inner) if inner.is::<ForeignReply>() => ("foreign", inner),
             // Even a refused connection is `Unknown`, so that variant's own text would mislead.
-            RegistrationError::Unknown(cause) => cause,
-            RegistrationError::NoAnswer => &"no reply in time",
-            _ => error,
+            RegistrationError::Unknown(inner) => ("error", inner),
+            _ => ("refusal", error),
         };
-        self.report(now, "registration failed", details);
+        if self.start_pause(now, cause) {
+            self.unpolled.push_back(Problem::new("registration failed", details));
+        }
     }
 
     pub(super) fn report_diagnostic(&mut self, now: Instant, diagnostic: Diagnostic) {
@@ -88,10 +99,18 @@ impl Problems {
     }
 
     fn report(&mut self, now: Instant, kind: &'static str, details: impl fmt::Display) {
-        let quiet_until = self.quiet_until.entry(kind).or_default();
-        if now >= *quiet_until {
-            *quiet_until = now.saturating_add(PAUSE);
-            self.unpolled.push_back(Problem(format!("{kind}: {}", printable(&details))));
+        if self.start_pause(now, kind) {
+            self.unpolled.push_back(Problem::new(kind, details));
         }
+    }
+
+    /// Returns `false` if the previous pause for this key still lasts.
+    fn start_pause(&mut self, now: Instant, key: &'static str) -> bool {
+        let quiet_until = self.quiet_until.entry(key).or_default();
+        let is_due = now >= *quiet_until;
+        if is_due {
+            *quiet_until = now.saturating_add(PAUSE);
+        }
+        is_due
     }
 }

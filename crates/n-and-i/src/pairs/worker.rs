@@ -31,6 +31,8 @@ pub struct RedisWorker {
     shared: SharedMachine,
     group: Group,
     identity: Identity,
+    /// The request of the latest command.
+    sent: Option<AttemptId>,
     /// A request to send again, and the error of its first copy.
     repeat: Option<(Purpose, String)>,
     /// Whether the caller has got a `Yield`, and no `Expire` since.
@@ -45,7 +47,8 @@ pub struct RedisWorker {
 #[must_use = "the loop must perform every action"]
 pub enum Action {
     /// Send this command once, and pass the result to [`RedisWorker::handle_reply`]. If an earlier
-    /// command has no reply yet, close its connection first.
+    /// command has no reply yet, close its connection first. Keep a connection that is still
+    /// opening, because that may take longer than one command waits.
     Send(Command),
     /// Nothing is left to do. Poll again at this instant, or earlier.
     ScheduleAt(Instant),
@@ -81,6 +84,7 @@ impl RedisWorker {
             shared: SharedMachine::new(machine, now),
             group: group.clone(),
             identity: Identity::default(),
+            sent: None,
             repeat: None,
             has_pair: false,
             shutdown: Shutdown::NotRequested,
@@ -92,9 +96,9 @@ impl RedisWorker {
     /// returns [`Action::ScheduleAt`] or [`Action::Stopped`].
     pub fn poll(&mut self, now: Instant) -> Action {
         let now = self.shared.advance(now);
-        let awaited = self.in_flight();
+        let was_awaiting = self.sent.is_some() && self.sent == self.in_flight();
         self.shared.lock().machine.handle_timeout(now);
-        if awaited.is_some() && awaited != self.in_flight() {
+        if was_awaiting && self.sent != self.in_flight() {
             self.problems.report_failure(now, &RegistrationError::NoAnswer);
         }
         loop {
@@ -105,7 +109,11 @@ impl RedisWorker {
     }
 
     /// Handles the result of a command: Redis's string, or any error of Redis or the client, in any
-    /// wording. Ignores a result that is late, or belongs to another worker.
+    /// wording that does not quote the script. Ignores a result that is late, or belongs to another
+    /// worker.
+    ///
+    /// The worker repeats a failed command once, with the script's text of about 25 kB, and then
+    /// backs off. It gives up on no error, so its Redis user needs all of the manual's permissions.
     ///
     /// **Close the connection after any error**, including your own timeout. Otherwise each command
     /// gets an earlier one's reply. The worker refuses those and warns, and nobody serves its tasks.
@@ -165,11 +173,10 @@ impl RedisWorker {
         if let Some(output) = self.poll_machine(now) {
             return self.translate(now, output);
         }
-        if let Some((purpose, error)) = self.repeat.take()
+        if let Some((purpose, _)) = self.repeat
             && self.awaits(now, purpose)
         {
-            let command = self.build(now, purpose)?;
-            return Some(Action::Send(Command { first_error: Some(error), ..command }));
+            return self.build(now, purpose).map(Action::Send);
         }
         self.wait_or_stop(now)
     }
@@ -252,7 +259,11 @@ impl RedisWorker {
     fn build(&mut self, now: Instant, purpose: Purpose) -> Option<Command> {
         let call = purpose.call(&self.group, &mut self.identity);
         let call = call.inspect_err(|error| self.fail(now, purpose, error)).ok()?;
-        Some(Command { call, purpose, first_error: None, origin: self.shared.origin() })
+        self.sent = purpose.attempt();
+        // If the failed request has timed out meanwhile, this new one stands in for its repeat.
+        // Otherwise a client that is slow to connect would never get to send the script.
+        let first_error = self.repeat.take().map(|(_, error)| error);
+        Some(Command { call, purpose, first_error, origin: self.shared.origin() })
     }
 
     fn apply_reply(

@@ -122,9 +122,9 @@ fn a_counted_registration_is_not_repeated_in_its_interval() {
 #[test]
 fn a_freeze_cancels_the_repeat_and_expire_precedes_the_next_command() {
     let mut scene = Scene::settled(&config());
-    scene.fail_next_command("NOSCRIPT");
+    let failed = scene.fail_next_command("NOSCRIPT");
     scene.now = scene.now.saturating_add(2 * INTERVAL);
-    assert_eq!(scene.command().words()[0], "EVALSHA");
+    assert_ne!(scene.command().words()[5], failed[5], "a new request has another deadline");
     assert_eq!(scene.log.last().unwrap(), "Expired");
     assert!(matches!(scene.worker.poll(scene.now), Action::ScheduleAt(_)));
 }
@@ -250,10 +250,51 @@ fn each_problem_is_reported_once_a_minute() {
 #[test]
 fn each_problem_begins_with_the_message_of_an_event() {
     let events = include_str!("../../src/telemetry/events.rs");
-    let reports = include_str!("../../src/pairs/problems.rs").split(".report(").skip(1);
-    let kinds: Vec<_> = reports.map(|arguments| arguments.split('"').nth(1).unwrap()).collect();
-    assert!(kinds.contains(&"lease expired"), "{kinds:?}");
+    let problems = include_str!("../../src/pairs/problems.rs");
+    let calls = [".report(now, \"", "Problem::new(\""].map(|call| problems.split(call).skip(1));
+    let kinds: Vec<_> =
+        calls.into_iter().flatten().filter_map(|rest| rest.split('"').next()).collect();
+    assert_eq!(kinds.len(), problems.matches(".report(").count() + 1, "{kinds:?}");
     for kind in kinds {
         assert!(events.contains(&format!("{kind:?}")), "no event says {kind:?}");
     }
+}
+
+/// A loop closes its connection after `NOSCRIPT`. If connecting outlasts each request's timeout, no
+/// repeat is ever due.
+#[test]
+fn the_next_command_carries_the_script_if_an_error_comes_too_late_for_a_repeat() {
+    let mut scene = Scene::new(&config());
+    let command = scene.command();
+    scene.now = scene.now.saturating_add(2 * INTERVAL);
+    scene.worker.handle_reply(scene.now, command, Err("NOSCRIPT"));
+    assert_eq!(scene.command().words()[0], "EVAL");
+}
+
+#[test]
+fn a_request_that_was_never_sent_is_no_problem() {
+    let mut scene = Scene::new(&config());
+    scene.now = scene.now.saturating_add(2 * INTERVAL);
+    assert_eq!(scene.run(8 * INTERVAL), ["0 of 2"]);
+}
+
+#[test]
+fn a_timeout_an_error_and_a_foreign_reply_do_not_hide_each_other() {
+    let mut scene = Scene::new(&config());
+    let _unanswered = scene.command();
+    scene.fail_next_command("NOAUTH");
+    scene.fail_next_command("NOAUTH");
+    let command = scene.command();
+    scene.worker.handle_reply(scene.now, command, Ok::<_, &str>("PONG".into()));
+    let log = scene.run(INTERVAL).join("\n");
+    for cause in ["no reply in time", "NOAUTH", "close the connection"] {
+        assert!(log.contains(cause), "{log}");
+    }
+}
+
+#[test]
+fn a_group_name_in_an_error_is_not_taken_for_its_code() {
+    let mut scene = Scene::new(&config());
+    scene.fail_next_command("NOSCRIPT for {DISCOUNTED}:guard");
+    assert_eq!(scene.command().words()[0], "EVAL");
 }
