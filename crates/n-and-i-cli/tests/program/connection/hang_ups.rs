@@ -4,7 +4,7 @@ use std::io::Write;
 use std::net::TcpListener;
 use std::thread;
 
-use n_and_i_test_support::{FaultProxy, RedisServer};
+use n_and_i_test_support::{FaultProxy, RedisServer, eventually};
 
 use super::{run, worker};
 use crate::child::Program;
@@ -56,6 +56,24 @@ fn inspect_names_the_limit_of_clients() {
     let mut only_client = server.client().get_connection().unwrap();
     redis::cmd("CONFIG").arg(&["SET", "maxclients", "1"]).exec(&mut only_client).unwrap();
     assert_inspect_reports(server.port(), "max number of clients", "raise maxclients");
+}
+
+#[test]
+fn the_other_commands_suggest_the_limit_of_clients() {
+    let server = RedisServer::start();
+    let mut only_client = server.client().get_connection().unwrap();
+    redis::cmd("CONFIG").arg(&["SET", "maxclients", "1"]).exec(&mut only_client).unwrap();
+    let url = format!("--redis={}", server.url());
+    for program in [
+        Program::run(&mut worker(&[&url])),
+        Program::start(&["demo", &url]),
+        Program::start(&["drain", "a:80", "--name=x", &url]),
+    ] {
+        eventually("it suggests the limit, or has received the reason from Redis", || {
+            let log = program.stderr().concat();
+            (log.contains("maxclients") || log.contains("max number of clients")).then_some(())
+        });
+    }
 }
 
 /// That is how a full Redis behaves on a port with TLS.
