@@ -25,7 +25,11 @@ use crate::arguments::Task;
 
 fn main() -> ExitCode {
     let (task, verbosity) = arguments::parse();
-    logging::start(verbosity);
+    #[cfg(unix)]
+    let is_exec = matches!(task, Task::Exec(_));
+    #[cfg(not(unix))]
+    let is_exec = false;
+    logging::start(verbosity, is_exec);
     connection::install_crypto_provider();
     match run(task) {
         Ok(code) => code,

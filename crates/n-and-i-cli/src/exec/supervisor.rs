@@ -60,6 +60,7 @@ async fn supervise(
     let worker = processes.start(command)?;
     let mut deadline = NEVER;
     let mut kill_at = NEVER;
+    let mut has_killed_worker = false;
     // Inherited children may have exited before the SIGCHLD handler was installed.
     let _ = processes.reap();
     loop {
@@ -91,6 +92,7 @@ async fn supervise(
                 processes.signal(&late, Signal::KILL);
                 if now >= deadline.saturating_add(EXIT_TIMEOUT) {
                     let _ = kill_process(worker, Signal::KILL);
+                    has_killed_worker = true;
                 }
                 kill_at = now.saturating_add(KILL_RETRY_DELAY);
             }
@@ -98,5 +100,10 @@ async fn supervise(
         }
     }
     processes.kill_all().await;
+    // A worker that survives logs the kill itself. The loop logs nothing, because a full standard
+    // error would block it.
+    if has_killed_worker {
+        tracing::warn!("program killed at its deadline, as its worker hung");
+    }
     Ok(processes.status.expect("the worker was a child of this process"))
 }

@@ -1,10 +1,10 @@
-//! The log says when work begins, and when the store is back.
+//! The log says when work begins or changes, and when the store is back.
 
-use n_and_i_test_support::eventually;
+use n_and_i_test_support::{RedisServer, eventually};
 
 use crate::child::Program;
-use crate::exec::start_shell;
 use crate::exec::timing::{LONG_INTERVAL, vacant_server};
+use crate::exec::{shell, start_shell};
 
 const WORKS: &str = "INFO n_and_i::progress: worker has tasks";
 const BACK: &str = "INFO n_and_i::progress: store is back";
@@ -39,5 +39,33 @@ fn the_end_of_an_outage_is_logged() {
             let log = worker.stderr().concat();
             (log.rfind(BACK) > log.rfind("registration failed")).then_some(())
         });
+    }
+}
+
+#[test]
+#[ignore = "long run in real time"]
+fn the_default_log_has_each_change_of_the_pair() {
+    let server = RedisServer::start();
+    let start = || start_shell(&server, "1s", &[], "exec sleep 600");
+    let first = start();
+    first.wait_for_error(r#"owned="0 of 1""#);
+
+    // These changes follow each other faster than a warning may be repeated.
+    let workers = [first, start()];
+    for owned in [r#"owned="0 of 2""#, r#"owned="1 of 2""#] {
+        eventually(owned, || workers.iter().find(|worker| count(worker, owned) > 0));
+    }
+    assert_eq!(count(&workers[0], "discover started"), 0, "other events need -v");
+}
+
+#[test]
+fn rust_log_hides_changes_of_tasks_only_if_it_sets_our_level() {
+    for (directives, is_logged) in [("my_app=warn", true), ("warn", false)] {
+        let server = vacant_server();
+        let options = ["--partitions=1", "--restart=never"];
+        let mut command = shell(&server, LONG_INTERVAL, &options, "true");
+        let mut worker = Program::run(command.env("RUST_LOG", directives));
+        assert!(worker.end().success());
+        assert_eq!(count(&worker, "tasks changed") > 0, is_logged, "{directives}");
     }
 }
