@@ -123,3 +123,17 @@ fn a_stalled_request_does_not_keep_the_process_alive_after_its_worker() {
     pod.process.signal(Signal::TERM);
     assert!(pod.process.end().success());
 }
+
+/// Exit code 0 shows that the service has handled the signal. An unhandled one would kill it here,
+/// but be ignored by a container's first process.
+#[test]
+fn a_signal_ends_the_service_while_it_waits_for_redis() {
+    let mut server = RedisServer::start();
+    server.kill();
+    for signal in [Signal::TERM, Signal::INT] {
+        let mut pod = Pod::start(&server);
+        eventually("it waits", || pod.process.says("waiting for Redis").then_some(()));
+        pod.process.signal(signal);
+        assert_eq!(pod.process.end().code(), Some(0), "{signal:?}");
+    }
+}

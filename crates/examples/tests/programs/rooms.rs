@@ -275,3 +275,13 @@ fn a_crash_and_a_freeze_lose_no_acknowledged_message() {
     });
     assert!(!writers::failed(&writes).is_empty(), "no write was interrupted");
 }
+
+#[test]
+#[ignore = "long run in real time"]
+fn a_stalled_request_does_not_keep_a_stopped_replica_alive() {
+    let mut service = Service::start("rooms", 1, SHORT_INTERVAL);
+    let mut client = TcpStream::connect(&service.replicas[0].address).unwrap();
+    client.write_all(b"GET /rooms/7 HTTP/1.1\r\n").unwrap();
+    service.stop();
+    service.assert_graceful_exits();
+}
