@@ -18,6 +18,9 @@ const INTERVAL: Duration = Duration::from_secs(20);
 const ROUNDS: u128 = 4;
 
 pub(crate) fn measure() {
+    eprintln!(
+        "Measuring requests takes about two minutes, as each round waits for a new interval."
+    );
     let server = RedisServer::start();
     let mut connection = server.client().get_connection().expect("the server is there");
     let mut leases = Vec::new();
