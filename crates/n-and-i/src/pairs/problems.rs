@@ -17,7 +17,7 @@ use crate::telemetry::plain::PlainDuration;
 const PAUSE: Duration = Duration::from_secs(60);
 
 /// A line for the log. It begins like the async worker's event in the repository's
-/// `docs/reference/events-and-metrics.md`. A worker reports each kind at most once a minute.
+/// `docs/reference/events-and-metrics.md`. A worker reports each cause at most once a minute.
 #[derive(Debug)]
 pub struct Problem(String);
 

@@ -48,7 +48,8 @@ pub struct RedisWorker {
 pub enum Action {
     /// Send this command once, and pass the result to [`RedisWorker::handle_reply`]. If an earlier
     /// command has no reply yet, close its connection first. Keep a connection that is still
-    /// opening, because that may take longer than one command waits.
+    /// opening, because that may take longer than one command waits. If it can take an interval,
+    /// also keep the connection after the reply `NOSCRIPT`, or the script never reaches Redis.
     Send(Command),
     /// Nothing is left to do. Poll again at this instant, or earlier.
     ScheduleAt(Instant),
