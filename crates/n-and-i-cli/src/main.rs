@@ -31,7 +31,9 @@ fn main() -> ExitCode {
     let is_exec = false;
     logging::start(verbosity, is_exec);
     connection::install_crypto_provider();
-    match run(task) {
+    let result = run(task);
+    logging::finish();
+    match result {
         Ok(code) => code,
         // The reader closed the pipe, as `head` does, before the command had a verdict.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,

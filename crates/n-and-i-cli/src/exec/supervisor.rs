@@ -19,6 +19,7 @@ use crate::exec::files::{Files, SOCKET};
 use crate::exec::link::{NEVER, Notice, below};
 use crate::exec::processes::{KILL_RETRY_DELAY, Processes};
 use crate::exec::{Restart, WORKER, exit_code, standard_input};
+use crate::logging::BEST_EFFORT;
 use crate::signals::Signals;
 
 /// How long after the program's deadline the worker may take to notice that the program is gone.
@@ -100,10 +101,9 @@ async fn supervise(
         }
     }
     processes.kill_all().await;
-    // A worker that survives logs the kill itself. The loop logs nothing, because a full standard
-    // error would block it.
+    // A worker that survives logs the kill itself.
     if has_killed_worker {
-        tracing::warn!("program killed at its deadline, as its worker hung");
+        tracing::warn!(target: BEST_EFFORT, "program killed at its deadline, as its worker hung");
     }
     Ok(processes.status.expect("the worker was a child of this process"))
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use n_and_i::{Instant, boot_time};
 use n_and_i_test_support::{RedisServer, eventually};
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal};
 use serde_json::json;
 
 use crate::child::Program;
@@ -77,4 +77,20 @@ fn a_kill_by_the_supervisor_is_not_logged_as_the_programs_own_end() {
     eventually("the program is restarted", || (count("program started") > 1).then_some(()));
     assert_eq!(count("ended by itself"), 0, "{:?}", exec.stderr());
     assert!(count("program killed") > 0, "{:?}", exec.stderr());
+}
+
+#[test]
+#[ignore = "real fault scenario"]
+fn with_each_a_kill_is_logged_if_the_worker_and_the_keeper_were_frozen() {
+    let server = RedisServer::start();
+    let script = format!("echo keeper $PPID; {SLEEPS}");
+    let exec = start_shell(&server, MEDIUM_INTERVAL, &["--partitions=1", "--each"], &script);
+    let pids = processes(&exec, 0);
+    let keeper = exec.wait_for("keeper").rsplit(' ').next().unwrap().parse().unwrap();
+    let frozen = worker(&exec);
+    send(frozen, Signal::STOP);
+    send(Pid::from_raw(keeper).unwrap(), Signal::STOP);
+    wait_until_gone(&pids);
+    send(frozen, Signal::CONT);
+    exec.wait_for_error("program killed");
 }
