@@ -125,7 +125,7 @@ fn deny(server: &RedisServer, command: &str, denial: Denial, group: &Group, new_
         let id = WorkerId::from_u128(u128::from(step + 1) << 64);
         match step {
             0..3 | SUCCESSOR_STARTS | NEWCOMER_STARTS => {
-                workers.push(new_worker(group.clone(), id, now))
+                workers.push(new_worker(group.clone(), id, now));
             }
             DENIAL_BEGINS if denial == Denial::ByAcl => set_acl(&format!("-{command}")),
             DENIAL_ENDS if denial == Denial::ByAcl => set_acl(&format!("+{command}")),

@@ -257,3 +257,18 @@ fn a_worker_with_a_lease_does_not_use_a_further_grant_that_a_failover_can_lose()
     assert_eq!(newcomer.lease(), None);
     scene.renew_until_owner(&mut newcomer);
 }
+
+#[test]
+fn a_table_that_may_have_live_leases_is_abandoned_only_a_day_after_its_expiry() {
+    const DAY: Duration = Duration::from_secs(86_400);
+    let is_abandoned =
+        |scene: &Scene| scene.table.as_ref().unwrap().is_abandoned(scene.server_time());
+    let (with_owner, _) = Scene::with_owner();
+    let vacant = Scene::with_free_partitions(Some(1));
+    for (mut scene, kept_for) in [(with_owner, 6 * INTERVAL + DAY), (vacant, 3 * INTERVAL)] {
+        scene.wait(kept_for);
+        assert!(!is_abandoned(&scene));
+        scene.wait(STEP);
+        assert!(is_abandoned(&scene));
+    }
+}

@@ -28,7 +28,7 @@ fn join_and_leave(connection: &mut impl ConnectionLike, name: &str) -> BTreeSet<
             }
             Action::Yield(_) => worker.handle_leave(boot_time()),
             Action::ScheduleAt(timer) => {
-                thread::sleep(timer.saturating_duration_since(boot_time()))
+                thread::sleep(timer.saturating_duration_since(boot_time()));
             }
             Action::Stopped => return kinds,
             action => println!("{action:?}"),
