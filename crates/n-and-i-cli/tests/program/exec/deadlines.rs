@@ -87,6 +87,9 @@ fn with_each_a_kill_is_logged_if_the_worker_and_the_keeper_were_frozen() {
     let exec = start_shell(&server, MEDIUM_INTERVAL, &["--partitions=1", "--each"], &script);
     let pids = processes(&exec, 0);
     let keeper = exec.wait_for("keeper").rsplit(' ').next().unwrap().parse().unwrap();
+    // The worker must have read that the program has started.
+    let requests = server.calls("evalsha");
+    eventually("the worker has run on", || (server.calls("evalsha") > requests + 2).then_some(()));
     let frozen = worker(&exec);
     send(frozen, Signal::STOP);
     send(Pid::from_raw(keeper).unwrap(), Signal::STOP);
