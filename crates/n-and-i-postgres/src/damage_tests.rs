@@ -118,8 +118,8 @@ fn a_refused_parameter_is_not_named_if_it_may_be_a_part_of_the_password() {
     assert!(shown(url).contains("%3F"));
     assert!(shown("postgres://me:a@host?user=me@site&my_ssl=1").contains("my_ssl"));
 
-    for rest in ["sesame_secure", "sesame_secure==", "sesame_secure=1"] {
-        let url = format!("postgres://host/feeds?password=open&{rest}");
+    for (name, end) in [("password", ""), ("password", "=="), ("Password", "=1"), ("pwd", "")] {
+        let url = format!("postgres://host/feeds?{name}=open&sesame_secure{end}");
         assert_hides_password(&url, &shown(&url));
     }
     assert!(shown("postgres://host?my_ssl=1&password=a").contains("my_ssl"));
