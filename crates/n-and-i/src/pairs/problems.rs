@@ -43,7 +43,7 @@ impl Problems {
     pub(super) fn of_settings(now: Instant, group: &Group) -> Self {
         let mut problems = Self::default();
         if has_stray_characters(group.name()) || has_stray_characters(group.prefix()) {
-            let tag = format_args!("{:?}", group.tag());
+            let tag = format!("{:?}", group.tag());
             problems.report(now, "name or prefix has stray characters", tag);
         }
         if group.interval() > LONGEST_USUAL_INTERVAL {
