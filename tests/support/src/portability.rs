@@ -8,6 +8,9 @@
 //! The checks miss a padded number as a right operand or as a function's argument, and method calls
 //! such as `text:gmatch()`.
 
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
 const GUARD: &str = "
 local function guard(run)
   return function(...)
@@ -38,6 +41,13 @@ end
 
 /// Returns `script` with these checks.
 pub fn enforce(script: &str) -> String {
+    // Searches ask for the same script in each step, and adding the checks costs more than running it.
+    static CACHE: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
+    let mut cache = CACHE.lock().unwrap();
+    cache.entry(script.to_owned()).or_insert_with(|| add_checks(script)).clone()
+}
+
+fn add_checks(script: &str) -> String {
     let mut script = script.to_owned();
     // The script of `inspect` runs its commands through `ask`.
     for time in ["call('TIME')", "ask('TIME')"] {
