@@ -7,6 +7,8 @@
 mod gateway;
 mod owner;
 mod reachability;
+mod requests;
 
 pub use gateway::{Gateway, gateway};
 pub use owner::{Owner, Permit};
+pub use requests::Requests;
