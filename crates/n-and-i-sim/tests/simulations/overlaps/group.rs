@@ -1,6 +1,6 @@
 //! Runs one case in virtual time, by carrying messages between its workers and its server.
 
-use n_and_i_core::Failure;
+use n_and_i_core::{Failure, WorkerId};
 
 use super::case::{Case, NEVER, Outage, ServerFault};
 use super::claims::Claims;
@@ -8,17 +8,15 @@ use super::rules::Rules;
 use super::server::{Answer, Request, Server};
 use super::worker::{Input, Worker};
 
-/// How long the jobs of a leaving worker take to end.
-const DRAIN: f64 = 0.02;
-
 /// Workers are named by their index in the case.
 #[derive(Clone, Copy, Debug)]
 enum Event {
     Fault(ServerFault),
     Input(usize, Input),
-    /// A request reaches the server. Its reply will take `inward`.
+    /// A request that was sent under `id` reaches the server. Its reply will take `inward`.
     Arrival {
         worker: usize,
+        id: WorkerId,
         request: Request,
         inward: f64,
     },
@@ -86,8 +84,8 @@ impl Group {
     fn handle(&mut self, now: f64, event: Event) {
         match event {
             Event::Fault(fault) => self.server.suffer(now, fault),
-            Event::Arrival { worker, request, inward } => {
-                let Worker { id, timing, .. } = self.workers[worker];
+            Event::Arrival { worker, id, request, inward } => {
+                let timing = self.workers[worker].timing;
                 if let Some((attempt, answer)) = self.server.execute(now, id, timing, request) {
                     let answer = Input::Answer(attempt, answer);
                     self.schedule(now + inward, Event::Input(worker, answer));
@@ -108,7 +106,8 @@ impl Group {
         let effects = worker.handle(now, input, self.rules, &mut self.claims);
         self.timers[index] = worker.timeout();
         if effects.begins_drain {
-            self.schedule(now + DRAIN, Event::Input(index, Input::Drained));
+            let drain = self.workers[index].plan.drain;
+            self.schedule(now + drain, Event::Input(index, Input::Drained));
         }
         if let Some(request) = effects.request {
             self.send(now, index, request);
@@ -117,10 +116,19 @@ impl Group {
 
     fn send(&mut self, now: f64, index: usize, request: Request) {
         let worker = &mut self.workers[index];
+        let id = worker.id;
+        let arrival = |inward| Event::Arrival { worker: index, id, request, inward };
         let failure = match worker.plan.outage_at(now) {
             None => {
                 let (outward, inward) = worker.delays(now);
-                self.schedule(now + outward, Event::Arrival { worker: index, request, inward });
+                let Some(resend) = worker.plan.resend_at(now) else {
+                    self.schedule(now + outward, arrival(inward));
+                    return;
+                };
+                let (first, second) =
+                    if resend.answers_second { (NEVER, inward) } else { (inward, NEVER) };
+                self.schedule(now + outward, arrival(first));
+                self.schedule(now + outward + resend.delay, arrival(second));
                 return;
             }
             Some(Outage::RequestsTimeOut | Outage::ProcessFreezes) => return,
@@ -129,8 +137,7 @@ impl Group {
                 let has_key = worker.plan.has_key;
                 // A slow request may arrive after its own repeat.
                 let (outward, _) = worker.delays(now);
-                let arrival = Event::Arrival { worker: index, request, inward: NEVER };
-                self.schedule(now + outward, arrival);
+                self.schedule(now + outward, arrival(NEVER));
                 if has_key { Failure::Repeatable } else { Failure::Unknown }
             }
         };

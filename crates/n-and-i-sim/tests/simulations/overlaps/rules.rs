@@ -12,6 +12,8 @@ pub(super) enum Rules {
     /// A broken rule 9, for groups without hand-offs. A worker waits after its first answer and
     /// after a step that it sees, but not after an answer that could hide a leap.
     WithoutLeapBound,
+    /// A new counter gets the very stamp that the request proposes.
+    WithoutTimeInStamps,
     /// All indices of an interval share one stamp, although the server hides data loss.
     WithoutIndexStamps,
     /// An interval makes pairs although its count differs from the one before.
@@ -78,7 +80,9 @@ impl Journal {
         if rules != Rules::WithWholePlaces {
             return;
         }
-        if let News::NoPlace { is_for_others, .. } = news {
+        if let News::NoPlace { is_for_others, .. } | News::Announced { is_awaited: is_for_others } =
+            news
+        {
             *is_for_others = !self.places.is_empty();
         } else if let News::Place { worker, place } = news
             && let Some(position) = self.places.iter().position(|(leaver, _)| leaver == worker)
