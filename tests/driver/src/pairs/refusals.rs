@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use n_and_i::{Config, Handle, Partitions, Registered, RegistrationError, Registry, Request};
+use n_and_i::{
+    Config, Handle, Partitions, Registered, RegistrationError, Registry, Request, WorkerState,
+};
 use n_and_i_test_support::paused::{join, pass};
 use n_and_i_test_support::{Link, Log, Server};
 
@@ -112,4 +114,23 @@ async fn two_different_wrong_deployments_do_not_repeat_their_warnings() {
     // One for the first wrong worker alone, and at most one for each while both are refused.
     let count = warnings(&log);
     assert!((2..=3).contains(&count), "{count} warnings");
+}
+
+#[tokio::test(start_paused = true)]
+async fn workers_that_have_taken_over_after_a_change_of_the_interval_do_not_report_themselves() {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let link = Server::new().link();
+    link.enable_hand_offs();
+    let config = |seconds| Config::new("feeds", Duration::from_secs(seconds)).unwrap();
+    let old = start(link.clone(), config(5));
+    pass(60.0).await;
+    let new = start(link, config(30));
+    pass(60.0).await;
+    assert_eq!(warnings(&log), 1, "the old worker reports the new one");
+
+    old.stop();
+    pass(300.0).await;
+    assert_eq!(new.status().state, WorkerState::Active);
+    assert_eq!(warnings(&log), 1);
 }

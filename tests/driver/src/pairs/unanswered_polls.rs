@@ -9,13 +9,15 @@ use n_and_i::{
     Config, Group, HandOff, HandOffReply, Handle, Registered, RegistrationError, Registry, Request,
     WorkerId,
 };
-use n_and_i_test_support::paused::{join, pass};
+use n_and_i_test_support::paused::{join, pairs, pass};
 use n_and_i_test_support::{Link, Log, Server};
 
 #[derive(Clone, Copy)]
 enum Outage {
     Silence,
     ClientTimeout,
+    /// The server executes the poll.
+    LostReply,
 }
 
 /// A link on which only polls fail, so that no registration can report the outage.
@@ -45,6 +47,10 @@ impl Registry for PollLink {
             None => self.link.hand_off(group, worker, message).await,
             Some(Outage::Silence) => pending().await,
             Some(Outage::ClientTimeout) => Err(RegistrationError::Unknown("timed out".into())),
+            Some(Outage::LostReply) => {
+                self.link.hand_off(group, worker, message).await?;
+                Err(RegistrationError::Unknown("connection reset".into()))
+            }
         }
     }
 }
@@ -106,4 +112,27 @@ async fn a_slow_first_connection_is_reported_only_after_the_default_standby_peri
     assert_eq!(log.count("registration failed"), 0);
     pass(2.0).await;
     assert_eq!(log.count("registration failed"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_is_logged_even_if_its_first_answer_tells_of_a_departure() {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let link = PollLink { link: Server::new().link(), outage: Arc::default() };
+    link.link.enable_hand_offs();
+    let mut leaver = join(link.clone(), pairs("feeds"));
+    pass(60.0).await;
+    // The consumer takes its lease, and never reports the end of the drain.
+    leaver.next().await.unwrap().lease().unwrap();
+    leaver.handle().shutdown();
+    pass(0.1).await;
+
+    *link.outage.lock().unwrap() = Some(Outage::LostReply);
+    start(&link, 5);
+    pass(0.1).await;
+    *link.outage.lock().unwrap() = None;
+    pass(1.0).await;
+    let hand_offs = log.events().into_iter().filter(|event| event.message == "hand-off");
+    let parts: Vec<_> = hand_offs.map(|event| event.fields["part"].clone()).collect();
+    assert_eq!(parts, ["standing-by"]);
 }
