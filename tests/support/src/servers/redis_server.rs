@@ -197,9 +197,11 @@ pub(crate) fn try_command<T: redis::FromRedisValue>(
     url: &str,
     words: &[&str],
 ) -> redis::RedisResult<T> {
-    let limit = Duration::from_secs(10);
-    let mut connection = redis::Client::open(url)?.get_connection_with_timeout(limit)?;
-    redis::cmd(words[0]).arg(&words[1..]).query(&mut connection)
+    redis::cmd(words[0]).arg(&words[1..]).query(&mut connect(url)?)
+}
+
+pub(crate) fn connect(url: &str) -> redis::RedisResult<redis::Connection> {
+    redis::Client::open(url)?.get_connection_with_timeout(Duration::from_secs(10))
 }
 
 pub(crate) fn program() -> OsString {
