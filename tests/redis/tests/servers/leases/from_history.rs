@@ -61,7 +61,6 @@ impl Store for OneEra {
 }
 
 #[test]
-#[ignore = "needs the git history"]
 fn lost_replies_evictions_drains_and_replacements_start_no_era() {
     for seed in seeds(4) {
         let mut world = World::<OneEra>::calm(seed, 12);

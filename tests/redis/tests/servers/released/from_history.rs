@@ -44,50 +44,50 @@ fn config() -> Config {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the git history"]
 async fn a_group_with_pairs_is_upgraded_and_rolled_back() {
     // The wide gap tolerates delays on a busy machine.
     upgrade_and_roll_back(Release::of("e2be5b0"), config().with_gap(0.4).unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the git history"]
 async fn a_group_with_pairs_and_receipts_is_upgraded_and_rolled_back() {
     upgrade_and_roll_back(Release::of("bbe39788"), config().with_gap(0.4).unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the git history"]
 async fn a_group_with_the_pairs_scripts_of_a8f72b1e_is_upgraded_and_rolled_back() {
     upgrade_and_roll_back(Release::of("a8f72b1e"), config().with_gap(0.4).unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the git history"]
 async fn a_group_with_max_partitions_is_upgraded_and_rolled_back() {
     let config = config().with_partitions(12).unwrap().with_max_partitions(4).unwrap();
     upgrade_and_roll_back(Release::of("e2be5b0"), config).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the git history"]
 async fn a_group_with_the_pairs_scripts_of_46ec94ab_is_upgraded_and_rolled_back() {
     upgrade_and_roll_back(Release::of("46ec94ab"), config().with_gap(0.4).unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_with_the_pairs_scripts_of_33865cb8_is_upgraded_and_rolled_back() {
+    upgrade_and_roll_back(Release::of("33865cb8"), config().with_gap(0.4).unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long run in real time"]
 async fn groups_on_a_server_without_an_id_are_upgraded_and_rolled_back() {
-    let pairs = config().with_gap(0.4).unwrap();
-    upgrade_and_roll_back_on(RedisServer::start_without_id(), Release::of("46ec94ab"), pairs).await;
-    let partitions = config().with_partitions(12).unwrap();
-    upgrade_and_roll_back_on(RedisServer::start_without_id(), Release::of("46ec94ab"), partitions)
-        .await;
+    for release in ["46ec94ab", "33865cb8"].map(Release::of) {
+        let pairs = config().with_gap(0.4).unwrap();
+        upgrade_and_roll_back_on(RedisServer::start_without_id(), release, pairs).await;
+        let partitions = config().with_partitions(12).unwrap();
+        upgrade_and_roll_back_on(RedisServer::start_without_id(), release, partitions).await;
+    }
 }
 
 /// Only groups of over 32 workers read the log `grants`, so the groups in this file never do.
 #[tokio::test]
-#[ignore = "needs the git history"]
 async fn released_and_current_scripts_read_each_others_entries_in_the_grant_log() {
     let (_server, released, current) = start(Release::of("bb351fdb")).await;
     let config = Config::new("versions", Duration::from_secs(600)).unwrap();
@@ -148,14 +148,12 @@ macro_rules! groups_with_partitions {
             use super::*;
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            #[ignore = "needs the git history"]
             async fn a_group_balanced_by_count_is_upgraded_and_rolled_back() {
                 upgrade_and_roll_back(Release::of($commit), config().with_partitions(12).unwrap())
                     .await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            #[ignore = "needs the git history"]
             async fn a_group_balanced_by_load_is_upgraded_and_rolled_back() {
                 let config = config().with_partitions(12).unwrap().with_load_balancing();
                 upgrade_and_roll_back(Release::of($commit), config).await;
@@ -168,7 +166,6 @@ macro_rules! groups_with_partitions {
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            #[ignore = "needs the git history"]
             async fn workers_and_a_released_gateway_find_the_owners() {
                 check_mixed_routing(Release::of($commit)).await;
             }
@@ -182,3 +179,4 @@ groups_with_partitions!(of_bb351fdb, "bb351fdb");
 groups_with_partitions!(of_bd156259, "bd156259");
 groups_with_partitions!(of_a8f72b1e, "a8f72b1e");
 groups_with_partitions!(of_46ec94ab, "46ec94ab");
+groups_with_partitions!(of_33865cb8, "33865cb8");
