@@ -1,15 +1,22 @@
-//! Workers built from `46ec94ab` and current ones share a group with pairs.
+//! Workers built from `33865cb8` and current ones share a group with pairs.
 
 use std::env;
 use std::process::Command;
+use std::time::Duration;
 
 use n_and_i_test_support::{FaultProxy, Ledger, Processes, RedisServer, eventually};
 
 use crate::v0_1_1::PROGRAMS;
 use crate::v0_1_1::programs::{jobs, wait_for_pairs};
+use crate::v0_1_15;
 
 /// The program exits with an error if the machine stalls for half of that while it leaves.
 const INTERVAL_MILLIS: i64 = 4_000;
+
+fn released_build(variable: &str) -> String {
+    env::var(variable)
+        .unwrap_or_else(|_| panic!("{variable} must be the path that .ci/build-release prints"))
+}
 
 /// Starts a worker, which stands by if the group is running.
 fn start(group: &mut Processes, programs: &str, proxy: &FaultProxy) {
@@ -50,8 +57,7 @@ fn tasks_stay_exclusive_through_a_rollout_and_a_rollback_on_a_server_without_an_
 }
 
 fn roll_out_and_back(server: &RedisServer) {
-    let released = env::var("PROGRAMS_46EC94AB")
-        .expect("PROGRAMS_46EC94AB must be the path that .ci/build-release prints");
+    let released = released_build("PROGRAMS_33865CB8");
     let proxy = FaultProxy::start(server.port());
     let mut group = Processes::default();
     let replace_oldest = |group: &mut Processes, programs: &str| {
@@ -75,6 +81,51 @@ fn roll_out_and_back(server: &RedisServer) {
     assert!(latest_token(&group) > token + 1_000, "the clock has not leapt");
     replace_oldest(&mut group, &released);
 
+    stop_and_check(group);
+}
+
+#[test]
+#[ignore = "needs builds of the releases: SEARCHES=1 tests/run"]
+fn long_jobs_stay_exclusive_through_a_rollout_and_a_rollback() {
+    roll_out_and_back_with_long_jobs(Duration::ZERO);
+}
+
+#[test]
+#[ignore = "needs builds of the releases: SEARCHES=1 tests/run"]
+fn long_jobs_stay_exclusive_through_a_rollout_and_a_rollback_on_a_slow_link() {
+    // This is 0.15 intervals, and three eighths of the program's gap.
+    roll_out_and_back_with_long_jobs(Duration::from_millis(300));
+}
+
+/// Each old worker is told to stop just as it begins a job, so its drain usually outlasts its
+/// successor's standby period. Once the group runs, registrations take `round_trip`.
+fn roll_out_and_back_with_long_jobs(round_trip: Duration) {
+    let released = released_build("LONG_JOBS_33865CB8");
+    let server = RedisServer::start();
+    let proxy = FaultProxy::start(server.port());
+    let url = format!("redis://127.0.0.1:{}", proxy.port());
+    let start = |group: &mut Processes, programs: &str| {
+        group.start(Command::new(programs).arg("long-jobs").env("REDIS_URL", &url));
+    };
+    let mut group = Processes::default();
+    start(&mut group, &released);
+    start(&mut group, &released);
+    settle(&group);
+    proxy.delay_lease_answers(round_trip);
+
+    for programs in [v0_1_15::PROGRAMS, v0_1_15::PROGRAMS, &released, &released] {
+        start(&mut group, programs);
+        let oldest = &group.present[0];
+        let jobs_begun = || oldest.lines().iter().filter(|line| *line == "begins a job").count();
+        let before = jobs_begun();
+        eventually("the oldest worker begins a job", || (jobs_begun() > before).then_some(()));
+        group.stop(1);
+        settle(&group);
+    }
+    stop_and_check(group);
+}
+
+fn stop_and_check(mut group: Processes) {
     group.stop(2);
     let workers = group.all().enumerate();
     Ledger::of_jobs(workers.flat_map(|(index, process)| jobs(index, process))).check();
