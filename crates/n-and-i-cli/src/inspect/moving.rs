@@ -13,8 +13,15 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(tag = "phase", rename_all = "kebab-case")]
 pub(super) enum Move {
-    Waiting { workers: usize },
-    Guarding { workers: usize },
+    Waiting {
+        workers: usize,
+    },
+    Guarding {
+        workers: usize,
+        /// Whether old workers still ask to join. A finding reports them.
+        #[serde(skip)]
+        refuses_old_workers: bool,
+    },
 }
 
 /// Whether these are a guard's terms. `others` are the terms that compete for the same name.
@@ -32,9 +39,14 @@ impl fmt::Display for Move {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (workers, activity) = match *self {
             Self::Waiting { workers } => (workers, "waiting for the workers here to stop"),
-            Self::Guarding { workers } => {
-                (workers, "keeping old workers out; to finish, deploy without moved-from")
+            Self::Guarding { workers, refuses_old_workers: true } => {
+                (workers, "keeping old workers out; keep moved-from, and stop those workers first")
             }
+            // The store cannot see an old worker that is frozen or cut off.
+            Self::Guarding { workers, refuses_old_workers: false } => (
+                workers,
+                "keeping old workers out; once every old worker has exited, deploy without moved-from",
+            ),
         };
         let subject = if workers == 1 { "worker is" } else { "workers are" };
         write!(f, "{workers} new {subject} {activity}")
