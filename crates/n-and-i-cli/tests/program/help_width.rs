@@ -24,8 +24,9 @@ fn commands() -> Vec<String> {
 
 /// Returns the lines below the options, from the first one that is not indented.
 fn below_options(help: &str) -> Vec<&str> {
-    let (_, rest) = help.split_once("\nOptions:\n").unwrap();
-    rest.lines().skip_while(|line| line.is_empty() || line.starts_with(' ')).collect()
+    // Options can stand under several headings, so start at the last one that has no short form.
+    let start = help.rfind("\n      --").or_else(|| help.find("\n  -h")).unwrap();
+    help[start..].lines().skip_while(|line| line.is_empty() || line.starts_with(' ')).collect()
 }
 
 #[test]
