@@ -11,10 +11,10 @@
 
 use std::{env, error::Error, time::Duration};
 
+use futures_util::{StreamExt, stream};
 use n_and_i::boot_time;
 use n_and_i_redis::RedisRegistry;
 use n_and_i_tokio::{Config, Partition, discover, shutdown_signal};
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 const DEVICES: i32 = 20_000;
@@ -28,19 +28,16 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let config = Config::new("connections", Duration::from_secs(seconds))?.with_partitions(251)?;
     let peers = discover(redis, config)?.with_graceful_shutdown(shutdown_signal());
     let work = peers.run_each(async move |partition| {
-        // One task per device. Dropping the set aborts them.
-        let mut devices = JoinSet::new();
-        for device in (0..DEVICES).filter(|&device| partition.owns(device)) {
-            devices.spawn(watch(device, partition.clone()));
-        }
-        devices.join_all().await;
+        let devices = (0..DEVICES).filter(|&device| partition.owns(device));
+        // These jobs last as long as the partition, so a limit would leave devices unconnected.
+        stream::iter(devices).for_each_concurrent(None, |device| watch(device, &partition)).await;
         Ok(())
     });
     work.await
 }
 
 /// Polls one device while this worker owns it.
-async fn watch(device: i32, partition: Partition) {
+async fn watch(device: i32, partition: &Partition) {
     let mut connection = Connection::open(device).await;
     while partition.is_live() {
         connection.poll(partition.token()).await;
