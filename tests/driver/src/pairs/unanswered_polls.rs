@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use n_and_i::{
     Config, Group, HandOff, HandOffReply, Handle, Registered, RegistrationError, Registry, Request,
-    WorkerId,
+    WorkerId, WorkerState,
 };
 use n_and_i_test_support::paused::{join, pairs, pass};
 use n_and_i_test_support::{Link, Log, Server};
@@ -135,4 +135,28 @@ async fn a_standby_is_logged_even_if_its_first_answer_tells_of_a_departure() {
     let hand_offs = log.events().into_iter().filter(|event| event.message == "hand-off");
     let parts: Vec<_> = hand_offs.map(|event| event.fields["part"].clone()).collect();
     assert_eq!(parts, ["standing-by"]);
+}
+
+/// A poll times out so late that the standby has lost its position in the queue. So the answer to
+/// its retry is that to a first poll, which tells of no departure.
+#[tokio::test(start_paused = true)]
+async fn a_poll_that_times_out_after_the_standby_period_does_not_prevent_the_hand_off() {
+    let link = PollLink { link: Server::new().link(), outage: Arc::default() };
+    link.link.enable_hand_offs();
+    let [mut leaver, mut neighbour] = [(); 2].map(|()| join(link.link.clone(), pairs("feeds")));
+    pass(60.0).await;
+    // The leaver's consumer never reports the end of the drain, which so takes 7.5 s.
+    leaver.next().await.unwrap().lease().unwrap();
+    let neighbours_lease = neighbour.next().await.unwrap().lease().unwrap();
+
+    let standby = join(link.clone(), pairs("feeds"));
+    pass(6.0).await;
+    leaver.handle().shutdown();
+    pass(2.0).await;
+    *link.outage.lock().unwrap() = Some(Outage::Silence);
+    pass(0.5).await;
+    *link.outage.lock().unwrap() = None;
+    pass(30.0).await;
+    assert!(neighbours_lease.is_live());
+    assert_eq!(standby.handle().status().state, WorkerState::Active);
 }
