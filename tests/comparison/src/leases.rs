@@ -2,7 +2,6 @@
 
 mod families;
 mod group;
-mod network;
 
 use std::ops::Range;
 use std::time::Duration;
@@ -12,10 +11,10 @@ use tokio::time::sleep;
 
 use crate::family::{Environment, Random};
 use crate::measurement::Figure;
+use crate::network::{Cost, Quality, Store};
 use crate::virtual_time::{INTERVAL, millis, seconds};
 pub(crate) use families::families;
 use group::{Group, Tally};
-use network::{Cost, Quality, Store};
 
 const SAMPLES_PER_SECOND: u64 = 4;
 

@@ -3,10 +3,10 @@
 use rand::RngExt;
 
 use super::Event::{Crash, DataLoss, Join, Links, Store};
-use super::network::Cost::{Free, PerListedWorker, PerRequest};
-use super::network::Quality::{self, Cut, Healthy, Late, Lossy, Scattered};
 use super::{Deployment, Event};
 use crate::family::{Family, Random, pick};
+use crate::network::Cost::{Free, PerListedWorker, PerRequest};
+use crate::network::Quality::{self, Cut, Healthy, Late, Lossy, Scattered};
 use crate::virtual_time::{INTERVAL, millis, seconds};
 
 pub(crate) fn families() -> Vec<Family<Deployment>> {

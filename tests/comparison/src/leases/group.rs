@@ -9,9 +9,9 @@ use n_and_i::{Handle, Owner, Partition, WorkerId};
 use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 
-use super::network::{Link, Quality, Store};
 use crate::family::{Random, pick};
 use crate::measurement::Share;
+use crate::network::{Link, Quality, Store};
 use crate::virtual_time::{Host, config, poll_once};
 
 /// The sum of all samples.

@@ -15,7 +15,7 @@ use crate::virtual_time::{millis, registry};
 
 /// How long the store is busy with a request.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Cost {
+pub(crate) enum Cost {
     Free,
     PerRequest(Duration),
     /// For each worker in the reply to a read of the view.
@@ -24,7 +24,7 @@ pub(super) enum Cost {
 
 /// Clones are the same store.
 #[derive(Clone)]
-pub(super) struct Store {
+pub(crate) struct Store {
     origin: Instant,
     data: Arc<Mutex<MemoryRegistry>>,
     cost: Arc<Mutex<Cost>>,
@@ -32,7 +32,7 @@ pub(super) struct Store {
 }
 
 impl Store {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let origin = Instant::now();
         Self {
             origin,
@@ -42,11 +42,11 @@ impl Store {
         }
     }
 
-    pub(super) fn set_cost(&self, cost: Cost) {
+    pub(crate) fn set_cost(&self, cost: Cost) {
         *self.cost.lock().unwrap() = cost;
     }
 
-    pub(super) fn lose_data(&self) {
+    pub(crate) fn lose_data(&self) {
         *self.data.lock().unwrap() = registry(self.origin);
     }
 
@@ -92,7 +92,7 @@ impl Reply for ViewReply {
 
 /// What a link does to requests and answers.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Quality {
+pub(crate) enum Quality {
     Healthy,
     /// Requests arrive at once, and answers take this long.
     Late(Duration),
@@ -106,19 +106,19 @@ pub(super) enum Quality {
 
 /// Clones are the same link.
 #[derive(Clone)]
-pub(super) struct Link {
+pub(crate) struct Link {
     store: Store,
     quality: Arc<Mutex<Quality>>,
     random: Arc<Mutex<Random>>,
 }
 
 impl Link {
-    pub(super) fn new(store: Store, random: Random) -> Self {
+    pub(crate) fn new(store: Store, random: Random) -> Self {
         let quality = Arc::new(Mutex::new(Quality::Healthy));
         Self { store, quality, random: Arc::new(Mutex::new(random)) }
     }
 
-    pub(super) fn set_quality(&self, quality: Quality) {
+    pub(crate) fn set_quality(&self, quality: Quality) {
         *self.quality.lock().unwrap() = quality;
     }
 
