@@ -5,7 +5,8 @@ use std::str::FromStr;
 
 use n_and_i::BoxError;
 
-/// A named number. It is a share of the work if its name starts with `%`.
+/// A named number. Its name tells whether it is a [share](Share) of the work, a
+/// [penalty](Figure::penalty), or neither.
 pub(crate) struct Figure {
     pub(crate) name: String,
     pub(crate) value: f64,
@@ -16,9 +17,20 @@ impl Figure {
         Self { name: name.into(), value: value.into() }
     }
 
-    /// Returns whether the figure is judged. Moves and times are only printed.
-    pub(crate) fn is_work(&self) -> bool {
-        self.name.starts_with('%')
+    /// Returns a penalty of -100 points for each of `pauses`, where 1.0 is the harm of one pause of
+    /// the whole group for one interval.
+    ///
+    /// As a share of a run of five minutes, such a pause would be under two points, and would pass.
+    /// A penalty does not shrink with the length of the run. It is negative, so that the greater
+    /// value is the better one, as with a share.
+    pub(crate) fn penalty(name: &str, pauses: f64) -> Self {
+        // A subtraction, because the negation of zero would print as -0.0.
+        Self::new(format!("penalty for {name}"), 0.0 - 100.0 * pauses)
+    }
+
+    /// Returns whether the figure is a share or a penalty. Moves and times are only printed.
+    pub(crate) fn is_judged(&self) -> bool {
+        self.name.starts_with('%') || self.name.starts_with("penalty")
     }
 }
 

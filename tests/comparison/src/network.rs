@@ -5,7 +5,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use n_and_i::partitions::{Answer, Request, ViewReply, ViewRequest};
-use n_and_i::{Group, MemoryRegistry, RegistrationError, Registry};
+use n_and_i::{
+    Group, HandOff, HandOffReply, Left, MemoryRegistry, Registered, RegistrationError, Registry,
+    WorkerId,
+};
 use rand::RngExt;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
@@ -50,6 +53,15 @@ impl Store {
         *self.data.lock().unwrap() = registry(self.origin);
     }
 
+    /// Makes all requests wait for `duration`. The store then executes them in their order.
+    pub(crate) fn stall(&self, duration: Duration) {
+        let queue = Arc::clone(&self.queue);
+        tokio::spawn(async move {
+            let _turn = queue.acquire().await;
+            sleep(duration).await;
+        });
+    }
+
     async fn execute<T: Reply, F>(&self, request: impl FnOnce(MemoryRegistry) -> F) -> F::Output
     where
         F: Future<Output = Result<T, RegistrationError>>,
@@ -70,14 +82,15 @@ impl Store {
 }
 
 trait Reply: Send + 'static {
-    fn listed_workers(&self) -> u32;
-}
-
-impl Reply for Answer {
     fn listed_workers(&self) -> u32 {
         0
     }
 }
+
+impl Reply for Answer {}
+impl Reply for Registered {}
+impl Reply for HandOffReply {}
+impl Reply for () {}
 
 impl Reply for ViewReply {
     fn listed_workers(&self) -> u32 {
@@ -163,6 +176,50 @@ impl Link {
 impl Registry for Link {
     fn kind(&self) -> &'static str {
         "link"
+    }
+
+    fn recognizes_repeats(&self) -> bool {
+        true
+    }
+
+    async fn register(
+        &self,
+        request: n_and_i::Request<'_>,
+    ) -> Result<Registered, RegistrationError> {
+        // The request borrows its group, but may outlive this call. So the store gets a copy.
+        let group = request.group().clone();
+        let worker = request.worker();
+        let stamp = request.stamp();
+        let not_after = request.not_after();
+        let key = request.idempotency_key();
+        let register = move |data: MemoryRegistry| async move {
+            let mut copy = n_and_i::Request::new(&group, stamp, not_after).with_worker(worker);
+            if let Some(key) = key {
+                copy = copy.with_idempotency_key(key);
+            }
+            data.register(copy).await
+        };
+        self.send(register).await
+    }
+
+    async fn hand_off(
+        &self,
+        group: &Group,
+        worker: WorkerId,
+        message: HandOff,
+    ) -> Result<HandOffReply, RegistrationError> {
+        let group = group.clone();
+        self.send(move |data| async move { data.hand_off(&group, worker, message).await }).await
+    }
+
+    async fn release(&self, group: &Group, worker: WorkerId, left: Left) {
+        let group = group.clone();
+        let release = move |data: MemoryRegistry| async move {
+            data.release(&group, worker, left).await;
+            Ok(())
+        };
+        // A release is best effort, so its sender hears of no failure.
+        let _ = self.send(release).await;
     }
 
     fn keeps_leases(&self) -> bool {
