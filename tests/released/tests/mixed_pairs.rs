@@ -8,7 +8,6 @@ use n_and_i_test_support::{FaultProxy, Ledger, Processes, RedisServer, eventuall
 
 use crate::v0_1_1::PROGRAMS;
 use crate::v0_1_1::programs::{jobs, wait_for_pairs};
-use crate::v0_1_15;
 
 /// The program exits with an error if the machine stalls for half of that while it leaves.
 const INTERVAL_MILLIS: i64 = 4_000;
@@ -104,8 +103,8 @@ fn roll_out_and_back_with_long_jobs(round_trip: Duration) {
     let server = RedisServer::start();
     let proxy = FaultProxy::start(server.port());
     let url = format!("redis://127.0.0.1:{}", proxy.port());
-    let start = |group: &mut Processes, programs: &str| {
-        group.start(Command::new(programs).arg("long-jobs").env("REDIS_URL", &url));
+    let start = |group: &mut Processes, program: &str| {
+        group.start(Command::new(program).env("REDIS_URL", &url));
     };
     let mut group = Processes::default();
     start(&mut group, &released);
@@ -113,8 +112,9 @@ fn roll_out_and_back_with_long_jobs(round_trip: Duration) {
     settle(&group);
     proxy.delay_lease_answers(round_trip);
 
-    for programs in [v0_1_15::PROGRAMS, v0_1_15::PROGRAMS, &released, &released] {
-        start(&mut group, programs);
+    let current = env!("CARGO_BIN_EXE_long-jobs");
+    for program in [current, current, &released, &released] {
+        start(&mut group, program);
         let oldest = &group.present[0];
         let jobs_begun = || oldest.lines().iter().filter(|line| *line == "begins a job").count();
         let before = jobs_begun();

@@ -10,10 +10,8 @@ use n_and_i_test_support::{Process, RedisServer, eventually};
 use crate::v0_1_2::programs::wait_for_pairs;
 use crate::v0_1_2::shut_down;
 
-pub(crate) const PROGRAMS: &str = env!("CARGO_BIN_EXE_programs-33865cb8");
-
 fn program(name: &str, server: &RedisServer) -> Command {
-    let mut command = Command::new(PROGRAMS);
+    let mut command = Command::new(env!("CARGO_BIN_EXE_programs-33865cb8"));
     command.arg(name).env("REDIS_URL", server.url());
     command
 }
