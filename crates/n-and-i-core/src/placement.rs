@@ -11,7 +11,7 @@
 //!
 //! All of this is advice. Only the lease table grants ownership, so a wrong or damaged plan never
 //! gives a partition two owners. [`Placer`] is one worker's side, and
-//! `docs/internals/placement-rules.md` lists the rules.
+//! `docs/internals/placement-rules.md` gives an overview.
 //!
 //! | word | meaning |
 //! |---|---|

@@ -3,7 +3,7 @@
 //! A slow worker gets less done, so it records less load, and balancing would give it more work. A
 //! true fall in demand looks different: it affects single partitions, or all workers. So if nearly
 //! all loads of one worker fall below their baselines, the worker is in a *slowdown*. It then gets
-//! no more than its fair count. `docs/internals/placement-rules.md` has the rules.
+//! no more than its fair count.
 //!
 //! A *ratio* is a partition's load divided by its baseline. A member's *trend* is the range, from
 //! `low` to `high`, that holds most of its partitions' ratios. The *floor* is the ratio that the
