@@ -1,6 +1,6 @@
 //! Each device has one connection when workers come and go, or when Redis is away.
 //!
-//! The test module `disruption` of `n-and-i-tokio` checks that no other work restarts meanwhile.
+//! `worker::disruption` in `tests/driver` checks that no other work restarts meanwhile.
 
 mod history;
 

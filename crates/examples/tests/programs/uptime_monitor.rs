@@ -1,8 +1,8 @@
 //! The uptime monitor on four processes, under 20 requests a second. `MONITORS` sets the number of
 //! monitors.
 //!
-//! The example's interval and timeouts are five seconds, so a shorter stall fails no request. The
-//! test module `disruption` of `n-and-i-tokio` checks how long a fault lasts, and whom it affects.
+//! The example's interval and timeouts are five seconds, so a shorter stall fails no request.
+//! `worker::disruption` in `tests/driver` checks how long a fault lasts, and whom it affects.
 
 mod service;
 mod site;

@@ -1,5 +1,5 @@
 //! Property tests of the contract between the pairs machine and its embedder, the event loop that
-//! drives it. The contract must hold for every sequence of inputs, however odd.
+//! drives it. They try any sequence of inputs, however odd, but none that starts a hand-off.
 //!
 //! A test that fails shows the smallest sequence of inputs that fails.
 //! `PROPTEST_RNG_SEED=<seed>` tries other inputs, and `PROPTEST_CASES=<number>` runs longer.
