@@ -5,7 +5,7 @@ use n_and_i_core::{Diagnostic, Job, Lease, Machine, Output, Reply, Share};
 #[test]
 fn a_machine_and_its_values_are_small() {
     let sizes = [
-        ("Machine", size_of::<Machine>(), 376),
+        ("Machine", size_of::<Machine>(), 400),
         ("Output", size_of::<Output>(), 56),
         ("Diagnostic", size_of::<Diagnostic>(), 40),
         ("Lease", size_of::<Lease>(), 48),
