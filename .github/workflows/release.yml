@@ -58,10 +58,17 @@ jobs:
           container: ${{ matrix.container }}
           args: --release --locked --manifest-path crates/n-and-i-cli/Cargo.toml --out wheels
       - if: runner.os == 'Linux'
-        run: sudo apt-get update && sudo apt-get install --yes redis-server python3-venv
-      - if: runner.os == 'macOS'
-        run: brew install redis
+        run: sudo apt-get update && sudo apt-get install --yes python3-venv
+      # Homebrew no longer builds its packages for Intel Macs.
+      - uses: mamba-org/setup-micromamba@v3
+        id: redis
+        with:
+          environment-name: redis
+          create-args: redis-server
+          init-shell: none
       - name: Install the wheel, and run the Python example
+        env:
+          REDIS_SERVER: ${{ steps.redis.outputs.environment-path }}/bin/redis-server
         run: .ci/wheel wheels/*.whl
       - name: Put the wheel's binary and licences into an archive
         env:

@@ -26,11 +26,12 @@ pub(crate) async fn run() -> Result<(), Box<dyn Error>> {
     Ok(work.await?)
 }
 
+#[clippy::msrv = "1.88"]
 async fn serve(task: &Task<i64>) -> io::Result<()> {
     while task.is_live() {
         simulate_faults(*task.key());
         println!("serves task {}", task.key());
-        task.pause(Duration::from_mins(1)).await;
+        task.pause(Duration::from_secs(60)).await;
     }
     Ok(())
 }
