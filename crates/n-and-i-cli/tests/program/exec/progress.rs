@@ -59,6 +59,18 @@ fn the_default_log_has_each_change_of_the_pair() {
 }
 
 #[test]
+#[ignore = "long run in real time"]
+fn the_default_log_names_the_option_when_the_standby_period_runs_out() {
+    let server = RedisServer::start();
+    let start = || start_shell(&server, "2s", &["--standby=1s"], "exec sleep 600");
+    let first = start();
+    first.wait_for_error(WORKS);
+    let second = start();
+    second.wait_for_error("joins without a hand-off");
+    assert_eq!([&first, &second].map(|worker| count(worker, "exec --standby")), [0, 1]);
+}
+
+#[test]
 fn rust_log_hides_changes_of_tasks_only_if_it_sets_our_level() {
     for (directives, is_logged) in [("my_app=warn", true), ("warn", false)] {
         let server = vacant_server();
