@@ -43,7 +43,7 @@ pub enum ConfigError {
         /// The rejected count.
         count: i32,
     },
-    /// The period or the timeout of a [`TaskSource`](crate::TaskSource) is too short.
+    /// A period or a timeout is too short.
     #[error("{field} is {value:?}, must be at least 1ms")]
     DurationTooShort {
         /// The name of the setting.
@@ -81,6 +81,31 @@ pub enum ConfigError {
         /// The rejected rate.
         per_second: u32,
     },
+    /// The limit of [`JobOptions`](crate::JobOptions) is zero.
+    #[error("job limit is {limit}, must be at least 1")]
+    JobLimit {
+        /// The rejected limit.
+        limit: usize,
+    },
+    /// A job's timeout is too long to be [guaranteed](crate::JobOptions::with_guaranteed_time).
+    #[error("guaranteed timeout is {timeout:?}, must be at most the interval of {interval:?}")]
+    JobTimeout {
+        /// The rejected timeout.
+        timeout: Duration,
+        /// The group's interval.
+        interval: Duration,
+    },
+}
+
+/// Returns `value`, or an error that names the setting `field` if it is shorter than a millisecond.
+pub(crate) fn at_least_a_millisecond(
+    field: &'static str,
+    value: Duration,
+) -> Result<Duration, ConfigError> {
+    if value < Duration::from_millis(1) {
+        return Err(ConfigError::DurationTooShort { field, value });
+    }
+    Ok(value)
 }
 
 impl fmt::Debug for ConfigError {

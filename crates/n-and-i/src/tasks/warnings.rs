@@ -27,7 +27,7 @@ const WINDOW: Duration = Duration::from_secs(60);
 const SUMMARY_DELAY: Duration = Duration::from_secs(10);
 
 /// Logs the warnings about a worker's tasks. Dropping it logs the last summary.
-pub(super) struct TaskWarnings {
+pub(crate) struct TaskWarnings {
     hub: Arc<Hub>,
     limits: Mutex<Limits>,
 }
@@ -39,14 +39,14 @@ struct Limits {
 }
 
 impl TaskWarnings {
-    pub(super) fn new(hub: Arc<Hub>) -> Self {
+    pub(crate) fn new(hub: Arc<Hub>) -> Self {
         Self { hub, limits: Mutex::default() }
     }
 
     /// Logs or counts a failure. `delay` is the time until the task restarts, if it does.
-    pub(super) fn task_failed(
+    pub(crate) fn task_failed(
         &self,
-        partition: i32,
+        partition: Option<i32>,
         key: &impl Debug,
         error: &str,
         delay: Option<Duration>,
@@ -67,6 +67,12 @@ impl TaskWarnings {
         );
     }
 
+    /// Logs a failed load of `run_jobs`. Its backoff limits the rate.
+    pub(crate) fn load_failed(&self, error: &str) {
+        let (group, partition) = (self.hub.group.name(), None::<i32>);
+        tracing::warn!(target: TARGET, group, partition, error, "loading tasks failed");
+    }
+
     /// Logs or counts a run that was cancelled at its drain deadline.
     pub(super) fn task_dropped(&self, partition: i32, key: &impl Debug) {
         let now = self.hub.time.now();
@@ -81,7 +87,7 @@ impl TaskWarnings {
     ///
     /// Poll this after each poll of the runners. Warnings arise only there, so it needs no waker to
     /// learn that one was left out.
-    pub(super) async fn summarize(&self) -> Infallible {
+    pub(crate) async fn summarize(&self) -> Infallible {
         loop {
             poll_fn(|_| if self.has_left_out() { Poll::Ready(()) } else { Poll::Pending }).await;
             self.hub.time.sleep_for(SUMMARY_DELAY).await;

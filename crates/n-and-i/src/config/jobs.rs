@@ -1,0 +1,80 @@
+//! The settings of `run_jobs`.
+
+use std::time::Duration;
+
+use super::{Config, ConfigError, Pairs, at_least_a_millisecond};
+
+/// The settings of [`Lease::run_jobs`](crate::Lease::run_jobs). Create them before the worker
+/// joins, so that a wrong value ends the process before it replaces a healthy one.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct JobOptions {
+    pub(crate) timeout: Duration,
+    pub(crate) is_guaranteed: bool,
+    pub(crate) limit: usize,
+    pub(crate) period: Duration,
+    pub(crate) load_timeout: Duration,
+}
+
+impl JobOptions {
+    /// Creates the settings for jobs that are cancelled after `timeout`, and then count as failed.
+    /// For jobs that last as long as the lease, pass `Duration::MAX`.
+    ///
+    /// # Errors
+    /// If the timeout is shorter than a millisecond.
+    pub fn new(timeout: Duration) -> Result<Self, ConfigError> {
+        Ok(Self {
+            timeout: at_least_a_millisecond("timeout", timeout)?,
+            is_guaranteed: false,
+            limit: 32,
+            period: Duration::from_secs(1),
+            load_timeout: Duration::from_secs(30),
+        })
+    }
+
+    /// Starts a job only if its timeout ends before the [drain
+    /// deadline](crate::Lease::drain_window), and otherwise waits for a renewal. So no join,
+    /// graceful shutdown or outage cancels it. Its timeout, a crash or a freeze still does.
+    ///
+    /// Starts pause before each renewal, for up to the timeout. So choose an interval of two
+    /// timeouts or more, if you can. `config` must be the worker's.
+    ///
+    /// # Errors
+    /// If the timeout is longer than the interval, because some workers might never start a job.
+    pub fn with_guaranteed_time(self, config: &Config<Pairs>) -> Result<Self, ConfigError> {
+        let (timeout, interval) = (self.timeout, config.group().interval());
+        if timeout > interval {
+            return Err(ConfigError::JobTimeout { timeout, interval });
+        }
+        Ok(Self { is_guaranteed: true, ..self })
+    }
+
+    /// Sets how many jobs may run at a time. The default is 32.
+    ///
+    /// # Errors
+    /// If the limit is zero.
+    pub fn with_limit(self, limit: usize) -> Result<Self, ConfigError> {
+        if limit == 0 {
+            return Err(ConfigError::JobLimit { limit });
+        }
+        Ok(Self { limit, ..self })
+    }
+
+    /// Sets the shortest time from the start of one load to that of the next. The default is a
+    /// second, so a query with `LIMIT 100` allows 100 jobs a second.
+    ///
+    /// # Errors
+    /// If the period is shorter than a millisecond.
+    pub fn with_period(self, period: Duration) -> Result<Self, ConfigError> {
+        Ok(Self { period: at_least_a_millisecond("period", period)?, ..self })
+    }
+
+    /// Sets the time after which a load is cancelled and counts as failed. The default is 30
+    /// seconds.
+    ///
+    /// # Errors
+    /// If the timeout is shorter than a millisecond.
+    pub fn with_load_timeout(self, timeout: Duration) -> Result<Self, ConfigError> {
+        Ok(Self { load_timeout: at_least_a_millisecond("load timeout", timeout)?, ..self })
+    }
+}

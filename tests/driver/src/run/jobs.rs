@@ -1,0 +1,343 @@
+//! `Lease::run_jobs`.
+
+use std::cell::{Cell, RefCell};
+use std::future::{pending, ready};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use n_and_i::{Config, ConfigError, JobOptions, Lease, Peers};
+use n_and_i_test_support::paused::{block, join, pairs, pass};
+use n_and_i_test_support::{Log, Server};
+use tokio::time::{Instant, timeout};
+
+const SECOND: Duration = Duration::from_secs(1);
+const DONE: Result<(), &str> = Ok(());
+
+/// Returns a worker's first lease. Without `run`, only `run_jobs` can stop the jobs.
+async fn first_lease() -> (Peers, Lease) {
+    first_lease_on(&Server::new()).await
+}
+
+async fn first_lease_on(server: &Server) -> (Peers, Lease) {
+    let mut peers = join(server.link(), pairs("jobs"));
+    loop {
+        if let Some(lease) = peers.next().await.unwrap().lease() {
+            return (peers, lease);
+        }
+    }
+}
+
+/// Returns options without a timeout.
+fn options(limit: usize, period: Duration) -> JobOptions {
+    JobOptions::new(Duration::MAX).unwrap().with_limit(limit).unwrap().with_period(period).unwrap()
+}
+
+fn guaranteed(timeout: Duration) -> Result<JobOptions, ConfigError> {
+    JobOptions::new(timeout)?.with_guaranteed_time(&pairs("jobs"))
+}
+
+fn tasks(count: u16) -> impl Future<Output = Result<Vec<(u16, ())>, &'static str>> {
+    ready(Ok((0..count).map(|key| (key, ())).collect()))
+}
+
+async fn run_for(seconds: f64, jobs: impl Future<Output = ()>) {
+    timeout(Duration::from_secs_f64(seconds), jobs).await.expect_err("the lease is still live");
+}
+
+#[tokio::test(start_paused = true)]
+async fn jobs_that_hang_fail_or_panic_do_not_delay_the_others() {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let (peers, lease) = first_lease().await;
+    let starts = RefCell::new([0; 4]);
+    let job = async |key: u16, ()| {
+        starts.borrow_mut()[usize::from(key)] += 1;
+        match key {
+            0 => pending().await,
+            1 => Err("gone"),
+            2 => panic!("a bad feed"),
+            _ => DONE,
+        }
+    };
+    run_for(59.5, lease.run_jobs(&options(2, SECOND), |_| tasks(4), job)).await;
+    assert_eq!(starts.take(), [1, 6, 6, 60]);
+    assert_eq!(log.count("task failed"), 12);
+    let fields = log.find("task failed").unwrap().fields;
+    assert_eq!([&fields["key"], &fields["error"]], ["1", "gone"]);
+    assert_eq!(peers.handle().caught_panic(), Some("panicked: a bad feed"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_ends_during_a_load_is_not_repeated() {
+    let (_peers, lease) = first_lease().await;
+    let sent = Cell::new(0);
+    let load = async |_| {
+        let unsent = tasks(u16::from(sent.get() == 0));
+        pass(0.5).await;
+        unsent.await
+    };
+    let job = async |_, ()| {
+        pass(0.7).await;
+        sent.set(sent.get() + 1);
+        DONE
+    };
+    run_for(10.0, lease.run_jobs(&options(32, SECOND), load, job)).await;
+    assert_eq!(sent.get(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_that_outlasts_the_period_is_served_to_its_end() {
+    let (_peers, lease) = first_lease().await;
+    let started = RefCell::new(Vec::new());
+    let job = async |key, ()| {
+        started.borrow_mut().push(key);
+        pass(1.0).await;
+        DONE
+    };
+    run_for(9.5, lease.run_jobs(&options(2, SECOND), |_| tasks(20), job)).await;
+    assert_eq!(started.take(), (0..20).collect::<Vec<_>>());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_load_is_retried_before_a_long_period_ends() {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let (_peers, lease) = first_lease().await;
+    let (loads, jobs) = (Cell::new(0), Cell::new(0));
+    let load = async |_| match loads.replace(loads.get() + 1) {
+        0 => Err("no database"),
+        1 => panic!("a bad row, as this test wants it"),
+        2 => pending().await,
+        _ => tasks(1).await,
+    };
+    let job = async |_, ()| DONE.map(|()| jobs.set(jobs.get() + 1));
+    let options = options(1, 3600 * SECOND).with_load_timeout(SECOND).unwrap();
+    run_for(10.0, lease.run_jobs(&options, load, job)).await;
+    assert_eq!((log.count("loading tasks failed"), jobs.get()), (3, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_lets_running_jobs_finish_and_starts_no_more() {
+    let (peers, lease) = first_lease().await;
+    let (began, finished) = (Instant::now(), Cell::new(0));
+    let job = async |_, ()| {
+        peers.handle().shutdown();
+        lease.ended().await;
+        pass(0.1).await;
+        finished.set(finished.get() + 1);
+        DONE
+    };
+    lease.run_jobs(&options(3, 3600 * SECOND), |_| tasks(100), job).await;
+    assert_eq!(finished.get(), 3);
+    assert!(lease.may_finish() && began.elapsed() < 5 * SECOND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_has_had_no_turn_does_not_start_in_the_drain_window() {
+    let (_peers, lease) = first_lease().await;
+    let starts = Cell::new(0);
+    let job = async |_, ()| {
+        starts.set(starts.get() + 1);
+        block(lease.remaining().as_secs_f64() + 0.001);
+        DONE
+    };
+    lease.run_jobs(&options(3, SECOND), |_| tasks(3), job).await;
+    assert!(lease.may_finish());
+    assert_eq!(starts.get(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hung_job_is_cancelled_at_the_drain_deadline() {
+    let (peers, lease) = first_lease().await;
+    let job = async |_, ()| {
+        peers.handle().shutdown();
+        DONE.and(pending::<Result<(), _>>().await)
+    };
+    timeout(30 * SECOND, lease.run_jobs(&options(1, SECOND), |_| tasks(1), job)).await.unwrap();
+    assert!(!lease.may_finish());
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_job_resumes_after_a_freeze_in_another_job_or_in_the_load() {
+    for is_in_load in [false, true] {
+        let (_peers, lease) = first_lease().await;
+        let resumed = Cell::new(0);
+        let began = Instant::now();
+        let load = |_| {
+            if is_in_load && began.elapsed() >= SECOND {
+                block(60.0);
+            }
+            tasks(32)
+        };
+        let job = async |_, ()| {
+            pass(1.0).await;
+            resumed.set(resumed.get() + 1);
+            block(60.0);
+            DONE
+        };
+        lease.run_jobs(&options(32, SECOND), load, job).await;
+        assert_eq!(resumed.get(), usize::from(!is_in_load));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_that_computes_on_the_drivers_thread_keeps_the_lease() {
+    for (limit, period) in
+        [(1, SECOND), (32, SECOND), (usize::MAX, SECOND), (usize::MAX, SECOND / 100)]
+    {
+        let (_peers, lease) = first_lease().await;
+        let job = async |_, ()| DONE.map(|()| block(0.03));
+        let work = async move {
+            run_for(60.0, lease.run_jobs(&options(limit, period), |_| tasks(1000), job)).await;
+        };
+        tokio::spawn(work).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_limit_or_a_timeout_that_never_fits_logs_one_warning() {
+    let other_group = Config::new("other", 30 * SECOND).unwrap();
+    let too_long = JobOptions::new(30 * SECOND).unwrap().with_guaranteed_time(&other_group);
+    for (cause, options) in [("the limit", options(2, SECOND)), ("the timeout", too_long.unwrap())]
+    {
+        let log = Log::default();
+        let _logging = tracing::subscriber::set_default(log.clone());
+        let (_peers, lease) = first_lease().await;
+        let job = |_, ()| pending::<Result<(), &str>>();
+        run_for(200.0, lease.run_jobs(&options, |_| tasks(3), job)).await;
+        assert_eq!(log.count("no job can start"), 1);
+        assert_eq!(log.find("no job can start").unwrap().fields["cause"], cause);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_above_the_interval_frees_the_place_of_a_hung_job() {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let (_peers, lease) = first_lease().await;
+    let finished = RefCell::new(Vec::new());
+    let job = async |key, ()| {
+        pass(if key == 0 { 3600.0 } else { 9.0 }).await;
+        DONE.map(|()| finished.borrow_mut().push(key))
+    };
+    let options = JobOptions::new(10 * SECOND).unwrap().with_limit(1).unwrap();
+    run_for(19.5, lease.run_jobs(&options, |_| tasks(2), job)).await;
+    assert_eq!(finished.take(), [1]);
+    assert_eq!(log.find("task failed").unwrap().fields["error"], "timed out after 10s");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_limited_load_gets_past_rows_that_fail_or_hang() {
+    let (_peers, lease) = first_lease().await;
+    let unsent = RefCell::new((0..40).collect::<Vec<_>>());
+    let load = async |skipped: Vec<i32>| {
+        let rows = unsent.borrow().clone().into_iter().filter(|id| !skipped.contains(id));
+        DONE.map(|()| rows.take(5).map(|id| (id, ())).collect())
+    };
+    let send = async |id, ()| match id {
+        0..5 => pending().await,
+        5..10 => Err("no such address"),
+        _ => DONE.map(|()| unsent.borrow_mut().retain(|&other| other != id)),
+    };
+    run_for(15.0, lease.run_jobs(&options(32, SECOND), load, send)).await;
+    assert_eq!(unsent.take(), (0..10).collect::<Vec<_>>());
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_of_other_workers_and_duplicates_are_logged_and_get_no_job() {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let (server, started) = (Server::new(), RefCell::new(Vec::new()));
+    let workers = join_all([first_lease_on(&server), first_lease_on(&server)]).await;
+    for (_, lease) in &workers {
+        let load = async |_| DONE.map(|()| [-1, 0, 1, 2, 2].map(|id| (id, ())).to_vec());
+        let job = async |id, ()| DONE.map(|()| started.borrow_mut().push(id));
+        run_for(0.5, lease.run_jobs(&options(32, SECOND), load, job)).await;
+        assert_eq!(started.take(), if lease.i() == 0 { [0, 2] } else { [-1, 1] });
+    }
+    assert_eq!(log.count("task failed"), 6);
+}
+
+/// Runs jobs of almost an interval through a join, a hand-off, a stop, an outage and data loss.
+/// Returns how many were cancelled.
+async fn cancelled_jobs(options: &JobOptions) -> usize {
+    let (server, unfinished) = (Server::new(), Cell::new(0));
+    let lives = [(0.0, 91.0), (0.1, 132.0), (0.2, 280.0), (43.0, 280.0), (90.0, 280.0)];
+    let workers = lives.map(async |(start, stop)| {
+        pass(start).await;
+        let (link, finished) = (server.link(), Cell::new(0));
+        let peers = join(link.clone(), pairs("jobs")).with_graceful_shutdown(pass(stop - start));
+        let job = async |_, ()| {
+            unfinished.set(unfinished.get() + 1);
+            pass(4.9).await;
+            unfinished.set(unfinished.get() - 1);
+            DONE.map(|()| finished.set(finished.get() + 1))
+        };
+        let work = peers.run(async |lease| {
+            lease.run_jobs(options, async |_| DONE.map(|()| vec![(lease.i(), ())]), job).await;
+            DONE
+        });
+        let faults = async {
+            pass(174.0 - start).await;
+            link.cut();
+            pass(12.0).await;
+            link.restore();
+            pass(41.0).await;
+            server.restart();
+        };
+        tokio::join!(work, faults).0.unwrap();
+        assert!(finished.get() >= 5, "the worker that began at {start} starves");
+    });
+    join_all(workers).await;
+    unfinished.get()
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_change_or_outage_cancels_a_job_with_guaranteed_time() {
+    assert!(cancelled_jobs(&JobOptions::new(5 * SECOND).unwrap()).await > 0);
+    assert_eq!(cancelled_jobs(&guaranteed(5 * SECOND).unwrap()).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn time_is_guaranteed_after_a_slow_load_and_behind_jobs_that_compute() {
+    let (_peers, lease) = first_lease().await;
+    let windows = RefCell::new(Vec::new());
+    let load = async |_| {
+        pass(3.0).await;
+        tasks(32).await
+    };
+    let job = async |_, ()| {
+        windows.borrow_mut().push(lease.drain_window().remaining());
+        DONE.map(|()| block(0.1))
+    };
+    run_for(30.0, lease.run_jobs(&guaranteed(5 * SECOND).unwrap(), load, job)).await;
+    let windows = windows.take();
+    assert!(windows.len() > 32 && windows.iter().all(|&left| left > 5 * SECOND), "{windows:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_waits_for_time_does_not_delay_a_shutdown() {
+    let (peers, lease) = first_lease().await;
+    let started = Cell::new(0);
+    let job = async |_, ()| {
+        block(3.0);
+        peers.handle().shutdown();
+        DONE.map(|()| started.set(started.get() + 1))
+    };
+    lease.run_jobs(&guaranteed(5 * SECOND).unwrap(), |_| tasks(2), job).await;
+    assert!(started.get() == 1 && lease.may_finish());
+}
+
+#[test]
+fn invalid_options_are_errors() {
+    let valid = || options(1, SECOND);
+    for (result, message) in [
+        (JobOptions::new(Duration::ZERO), "timeout is 0ns, must be at least 1ms"),
+        (valid().with_period(Duration::ZERO), "period is 0ns, must be at least 1ms"),
+        (valid().with_load_timeout(Duration::ZERO), "load timeout is 0ns, must be at least 1ms"),
+        (valid().with_limit(0), "job limit is 0, must be at least 1"),
+        (guaranteed(6 * SECOND), "guaranteed timeout is 6s, must be at most the interval of 5s"),
+    ] {
+        assert_eq!(result.unwrap_err().to_string(), message);
+    }
+}
