@@ -20,11 +20,11 @@ use n_and_i_core::Instant;
 use super::backoff::{Backoff, with_jitter};
 use super::fair_set::FairSet;
 use super::outcome::describe_panic;
+use super::task_warnings::TaskWarnings;
 use crate::config::{JobOptions, Pairs};
 use crate::log_target::TARGET;
 use crate::ownership::Lease;
 use crate::runtime::{first_of, yield_now};
-use crate::tasks::TaskWarnings;
 use crate::telemetry::metrics;
 use crate::worker::Hub;
 
@@ -78,7 +78,7 @@ impl Lease<Pairs> {
         J: Future<Output = Result<(), JE>>,
         JE: Display,
     {
-        let Some(hub) = &self.hub() else { return };
+        let Some(hub) = &self.hub::<Hub>() else { return };
         let warnings = &TaskWarnings::new(Arc::clone(hub));
         let (job, caller) = (&job, &Caller { lease: self, hub, options });
         let mut jobs = Jobs::new(hub, warnings);

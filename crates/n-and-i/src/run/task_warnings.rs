@@ -68,13 +68,13 @@ impl TaskWarnings {
     }
 
     /// Logs a failed load of `run_jobs`. Its backoff limits the rate.
-    pub(crate) fn load_failed(&self, error: &str) {
+    pub(super) fn load_failed(&self, error: &str) {
         let (group, partition) = (self.hub.group.name(), None::<i32>);
         tracing::warn!(target: TARGET, group, partition, error, "loading tasks failed");
     }
 
     /// Logs or counts a run that was cancelled at its drain deadline.
-    pub(super) fn task_dropped(&self, partition: i32, key: &impl Debug) {
+    pub(crate) fn task_dropped(&self, partition: i32, key: &impl Debug) {
         let now = self.hub.time.now();
         if !self.lock().dropped.admit(now) {
             return;
@@ -85,7 +85,7 @@ impl TaskWarnings {
 
     /// Logs the summaries. They follow a timer, and not the next warning, which may never come.
     ///
-    /// Poll this after each poll of the runners. Warnings arise only there, so it needs no waker to
+    /// Poll this after each poll of the tasks. Warnings arise only there, so it needs no waker to
     /// learn that one was left out.
     pub(crate) async fn summarize(&self) -> Infallible {
         loop {
