@@ -14,6 +14,7 @@ mod v0_1_12;
 mod v0_1_13;
 mod v0_1_14;
 mod v0_1_15;
+mod v0_1_16;
 mod v0_1_2;
 mod v0_1_3;
 mod v0_1_5;

@@ -76,9 +76,14 @@ async fn a_group_with_the_pairs_scripts_of_33865cb8_is_upgraded_and_rolled_back(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_with_the_pairs_scripts_of_078681eb_is_upgraded_and_rolled_back() {
+    upgrade_and_roll_back(Release::of("078681eb"), config().with_gap(0.4).unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long run in real time"]
 async fn groups_on_a_server_without_an_id_are_upgraded_and_rolled_back() {
-    for release in ["46ec94ab", "33865cb8"].map(Release::of) {
+    for release in ["46ec94ab", "33865cb8", "078681eb"].map(Release::of) {
         let pairs = config().with_gap(0.4).unwrap();
         upgrade_and_roll_back_on(RedisServer::start_without_id(), release, pairs).await;
         let partitions = config().with_partitions(12).unwrap();
