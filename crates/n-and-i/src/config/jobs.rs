@@ -17,16 +17,23 @@ pub struct JobOptions {
 }
 
 impl JobOptions {
-    /// Creates the settings for jobs that are cancelled after `timeout`, and then count as failed.
-    /// For jobs that last as long as the lease, pass `Duration::MAX`.
+    /// Creates the settings for up to `limit` jobs at a time. Each is cancelled after `timeout`, and
+    /// then counts as failed.
+    ///
+    /// **Keep the limit below the size of any pool that a job holds a connection from**, which is 10
+    /// by default with sqlx. Waiting for the pool spends the timeout, so a job could time out after
+    /// its side effect, and repeat it. The load needs a connection too.
     ///
     /// # Errors
-    /// If the timeout is shorter than a millisecond.
-    pub fn new(timeout: Duration) -> Result<Self, ConfigError> {
+    /// If the limit is zero, or the timeout is shorter than a millisecond.
+    pub fn new(limit: usize, timeout: Duration) -> Result<Self, ConfigError> {
+        if limit == 0 {
+            return Err(ConfigError::JobLimit { limit });
+        }
         Ok(Self {
             timeout: at_least_a_millisecond("timeout", timeout)?,
             is_guaranteed: false,
-            limit: 32,
+            limit,
             period: Duration::from_secs(1),
             load_timeout: Duration::from_secs(30),
         })
@@ -34,7 +41,8 @@ impl JobOptions {
 
     /// Starts a job only if its timeout ends before the [drain
     /// deadline](crate::Lease::drain_window), and otherwise waits for a renewal. So no join,
-    /// graceful shutdown or outage cancels it. Its timeout, a crash or a freeze still does.
+    /// graceful shutdown or outage of Redis cancels it. A crash, a freeze, or a timeout or an error
+    /// after the side effect still repeats a job.
     ///
     /// Starts pause before each renewal, for up to the timeout. So choose an interval of two
     /// timeouts or more, if you can. `config` must be the worker's.
@@ -49,19 +57,9 @@ impl JobOptions {
         Ok(Self { is_guaranteed: true, ..self })
     }
 
-    /// Sets how many jobs may run at a time. The default is 32.
-    ///
-    /// # Errors
-    /// If the limit is zero.
-    pub fn with_limit(self, limit: usize) -> Result<Self, ConfigError> {
-        if limit == 0 {
-            return Err(ConfigError::JobLimit { limit });
-        }
-        Ok(Self { limit, ..self })
-    }
-
     /// Sets the shortest time from the start of one load to that of the next. The default is a
-    /// second, so a query with `LIMIT 100` allows 100 jobs a second.
+    /// second. That caps the throughput: a query with `LIMIT 100` allows 100 jobs a second, and each
+    /// key gets at most one.
     ///
     /// # Errors
     /// If the period is shorter than a millisecond.

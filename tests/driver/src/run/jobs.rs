@@ -1,5 +1,7 @@
 //! `Lease::run_jobs`.
 
+mod guaranteed_time;
+
 use std::cell::{Cell, RefCell};
 use std::future::{pending, ready};
 use std::time::Duration;
@@ -20,20 +22,25 @@ async fn first_lease() -> (Peers, Lease) {
 
 async fn first_lease_on(server: &Server) -> (Peers, Lease) {
     let mut peers = join(server.link(), pairs("jobs"));
+    let lease = next_lease(&mut peers).await;
+    (peers, lease)
+}
+
+async fn next_lease(peers: &mut Peers) -> Lease {
     loop {
         if let Some(lease) = peers.next().await.unwrap().lease() {
-            return (peers, lease);
+            return lease;
         }
     }
 }
 
 /// Returns options without a timeout.
 fn options(limit: usize, period: Duration) -> JobOptions {
-    JobOptions::new(Duration::MAX).unwrap().with_limit(limit).unwrap().with_period(period).unwrap()
+    JobOptions::new(limit, Duration::MAX).unwrap().with_period(period).unwrap()
 }
 
 fn guaranteed(timeout: Duration) -> Result<JobOptions, ConfigError> {
-    JobOptions::new(timeout)?.with_guaranteed_time(&pairs("jobs"))
+    JobOptions::new(32, timeout)?.with_guaranteed_time(&pairs("jobs"))
 }
 
 fn tasks(count: u16) -> impl Future<Output = Result<Vec<(u16, ())>, &'static str>> {
@@ -197,7 +204,7 @@ async fn a_backlog_that_computes_on_the_drivers_thread_keeps_the_lease() {
 #[tokio::test(start_paused = true)]
 async fn a_full_limit_or_a_timeout_that_never_fits_logs_one_warning() {
     let other_group = Config::new("other", 30 * SECOND).unwrap();
-    let too_long = JobOptions::new(30 * SECOND).unwrap().with_guaranteed_time(&other_group);
+    let too_long = JobOptions::new(1, 30 * SECOND).unwrap().with_guaranteed_time(&other_group);
     for (cause, options) in [("the limit", options(2, SECOND)), ("the timeout", too_long.unwrap())]
     {
         let log = Log::default();
@@ -220,7 +227,7 @@ async fn a_timeout_above_the_interval_frees_the_place_of_a_hung_job() {
         pass(if key == 0 { 3600.0 } else { 9.0 }).await;
         DONE.map(|()| finished.borrow_mut().push(key))
     };
-    let options = JobOptions::new(10 * SECOND).unwrap().with_limit(1).unwrap();
+    let options = JobOptions::new(1, 10 * SECOND).unwrap();
     run_for(19.5, lease.run_jobs(&options, |_| tasks(2), job)).await;
     assert_eq!(finished.take(), [1]);
     assert_eq!(log.find("task failed").unwrap().fields["error"], "timed out after 10s");
@@ -244,98 +251,100 @@ async fn a_limited_load_gets_past_rows_that_fail_or_hang() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_of_other_workers_and_duplicates_are_logged_and_get_no_job() {
+async fn keys_of_other_workers_are_logged_and_get_no_job() {
     let log = Log::default();
     let _logging = tracing::subscriber::set_default(log.clone());
     let (server, started) = (Server::new(), RefCell::new(Vec::new()));
     let workers = join_all([first_lease_on(&server), first_lease_on(&server)]).await;
     for (_, lease) in &workers {
-        let load = async |_| DONE.map(|()| [-1, 0, 1, 2, 2].map(|id| (id, ())).to_vec());
+        let load = async |_| DONE.map(|()| [-1, 0, 1, 2].map(|id| (id, ())).to_vec());
         let job = async |id, ()| DONE.map(|()| started.borrow_mut().push(id));
         run_for(0.5, lease.run_jobs(&options(32, SECOND), load, job)).await;
         assert_eq!(started.take(), if lease.i() == 0 { [0, 2] } else { [-1, 1] });
     }
-    assert_eq!(log.count("task failed"), 6);
+    assert_eq!(log.count("task failed"), 4);
+    let error = &log.find("task failed").unwrap().fields["error"];
+    assert!(error.contains("the number that you split by, with `key % 2 = "), "{error}");
 }
 
-/// Runs jobs of almost an interval through a join, a hand-off, a stop, an outage and data loss.
-/// Returns how many were cancelled.
-async fn cancelled_jobs(options: &JobOptions) -> usize {
-    let (server, unfinished) = (Server::new(), Cell::new(0));
-    let lives = [(0.0, 91.0), (0.1, 132.0), (0.2, 280.0), (43.0, 280.0), (90.0, 280.0)];
-    let workers = lives.map(async |(start, stop)| {
-        pass(start).await;
-        let (link, finished) = (server.link(), Cell::new(0));
-        let peers = join(link.clone(), pairs("jobs")).with_graceful_shutdown(pass(stop - start));
+#[tokio::test(start_paused = true)]
+async fn the_first_of_equal_keys_wins_silently_and_the_others_follow_in_later_passes() {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let (_peers, lease) = first_lease().await;
+    let began = Instant::now();
+    let unsent = RefCell::new(vec![(7, "a"), (8, "b"), (7, "c"), (7, "d")]);
+    let sent = RefCell::new(Vec::new());
+    let load = async |_| Ok::<_, &str>(unsent.borrow().clone());
+    let send = async |key, row| {
+        unsent.borrow_mut().retain(|&other| other != (key, row));
+        sent.borrow_mut().push((row, began.elapsed().as_secs()));
+        DONE
+    };
+    run_for(5.0, lease.run_jobs(&options(1, SECOND), load, send)).await;
+    assert_eq!(sent.take(), [("a", 0), ("b", 0), ("c", 1), ("d", 2)]);
+    assert_eq!(log.count("task failed"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn jobs_that_are_cancelled_log_one_warning_under_next_as_under_run() {
+    for (ending, warnings) in [("finishes", 0), ("hangs", 1), ("freezes", 1)] {
+        for is_under_run in [false, true] {
+            let log = Log::default();
+            let _logging = tracing::subscriber::set_default(log.clone());
+            let (peers, lease) = first_lease().await;
+            let worker = peers.handle();
+            let job = async |_, ()| {
+                worker.shutdown();
+                lease.ended().await;
+                match ending {
+                    "hangs" => pending().await,
+                    "freezes" => block(60.0),
+                    _ => pass(1.0).await,
+                }
+                DONE
+            };
+            let work = async |lease: Lease| {
+                lease.run_jobs(&options(3, SECOND), |_| tasks(3), &job).await;
+                DONE
+            };
+            if is_under_run {
+                peers.run(work).await.unwrap();
+            } else {
+                work(lease.clone()).await.unwrap();
+            }
+            assert_eq!(log.count("work dropped"), warnings, "{ending}, {is_under_run}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_panics_as_it_is_cancelled_does_not_end_the_worker() {
+    // The timeout cancels the job in the first case, and the drain deadline in the second.
+    for timeout in [SECOND, Duration::MAX] {
+        let (peers, _) = first_lease().await;
+        let worker = peers.handle();
         let job = async |_, ()| {
-            unfinished.set(unfinished.get() + 1);
-            pass(4.9).await;
-            unfinished.set(unfinished.get() - 1);
-            DONE.map(|()| finished.set(finished.get() + 1))
+            let _guard = scopeguard::guard((), |()| panic!("a bad destructor"));
+            pending::<Result<(), &str>>().await
         };
-        let work = peers.run(async |lease| {
-            lease.run_jobs(options, async |_| DONE.map(|()| vec![(lease.i(), ())]), job).await;
+        let work = peers.with_graceful_shutdown(pass(10.0)).run(async |lease| {
+            lease.run_jobs(&JobOptions::new(2, timeout).unwrap(), |_| tasks(2), job).await;
             DONE
         });
-        let faults = async {
-            pass(174.0 - start).await;
-            link.cut();
-            pass(12.0).await;
-            link.restore();
-            pass(41.0).await;
-            server.restart();
-        };
-        tokio::join!(work, faults).0.unwrap();
-        assert!(finished.get() >= 5, "the worker that began at {start} starves");
-    });
-    join_all(workers).await;
-    unfinished.get()
-}
-
-#[tokio::test(start_paused = true)]
-async fn no_change_or_outage_cancels_a_job_with_guaranteed_time() {
-    assert!(cancelled_jobs(&JobOptions::new(5 * SECOND).unwrap()).await > 0);
-    assert_eq!(cancelled_jobs(&guaranteed(5 * SECOND).unwrap()).await, 0);
-}
-
-#[tokio::test(start_paused = true)]
-async fn time_is_guaranteed_after_a_slow_load_and_behind_jobs_that_compute() {
-    let (_peers, lease) = first_lease().await;
-    let windows = RefCell::new(Vec::new());
-    let load = async |_| {
-        pass(3.0).await;
-        tasks(32).await
-    };
-    let job = async |_, ()| {
-        windows.borrow_mut().push(lease.drain_window().remaining());
-        DONE.map(|()| block(0.1))
-    };
-    run_for(30.0, lease.run_jobs(&guaranteed(5 * SECOND).unwrap(), load, job)).await;
-    let windows = windows.take();
-    assert!(windows.len() > 32 && windows.iter().all(|&left| left > 5 * SECOND), "{windows:?}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_job_that_waits_for_time_does_not_delay_a_shutdown() {
-    let (peers, lease) = first_lease().await;
-    let started = Cell::new(0);
-    let job = async |_, ()| {
-        block(3.0);
-        peers.handle().shutdown();
-        DONE.map(|()| started.set(started.get() + 1))
-    };
-    lease.run_jobs(&guaranteed(5 * SECOND).unwrap(), |_| tasks(2), job).await;
-    assert!(started.get() == 1 && lease.may_finish());
+        work.await.unwrap();
+        assert_eq!(worker.caught_panic(), Some("panicked: a bad destructor"));
+    }
 }
 
 #[test]
 fn invalid_options_are_errors() {
     let valid = || options(1, SECOND);
     for (result, message) in [
-        (JobOptions::new(Duration::ZERO), "timeout is 0ns, must be at least 1ms"),
+        (JobOptions::new(1, Duration::ZERO), "timeout is 0ns, must be at least 1ms"),
         (valid().with_period(Duration::ZERO), "period is 0ns, must be at least 1ms"),
         (valid().with_load_timeout(Duration::ZERO), "load timeout is 0ns, must be at least 1ms"),
-        (valid().with_limit(0), "job limit is 0, must be at least 1"),
+        (JobOptions::new(0, SECOND), "job limit is 0, must be at least 1"),
         (guaranteed(6 * SECOND), "guaranteed timeout is 6s, must be at most the interval of 5s"),
     ] {
         assert_eq!(result.unwrap_err().to_string(), message);

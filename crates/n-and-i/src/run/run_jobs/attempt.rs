@@ -1,0 +1,128 @@
+//! One call of the user's load or job: with a timeout, with its panics caught, and only for as long
+//! as the lease allows.
+
+use std::fmt::Display;
+use std::future::poll_fn;
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use n_and_i_core::Instant;
+
+use crate::config::JobOptions;
+use crate::ownership::Lease;
+use crate::run::outcome::describe_panic;
+use crate::worker::Hub;
+
+/// How often a waiting job looks for a renewal, which wakes nobody.
+const CHECKS_PER_INTERVAL: u32 = 100;
+
+/// How a load or a job has ended.
+pub(super) enum Attempt<T> {
+    Succeeded(T),
+    /// It returned an error, panicked or timed out.
+    Failed {
+        error: String,
+        began: Instant,
+    },
+    /// The lease ended before its first turn.
+    NotStarted,
+    /// It was still running at the drain deadline.
+    Cancelled,
+}
+
+/// What the loads and the jobs of one call of `run_jobs` share.
+pub(super) struct JobContext<'a> {
+    pub(super) lease: &'a Lease,
+    pub(super) hub: &'a Hub,
+    pub(super) options: &'a JobOptions,
+}
+
+impl JobContext<'_> {
+    /// Runs the job for one task, if the lease owns its key.
+    pub(super) async fn run_job<K, V, J, E>(
+        &self,
+        key: K,
+        value: V,
+        job: impl Fn(K, V) -> J,
+    ) -> (K, Attempt<()>)
+    where
+        K: Into<i128> + Clone,
+        J: Future<Output = Result<(), E>>,
+        E: Display,
+    {
+        if !self.lease.owns(key.clone().into().saturating_abs()) {
+            return (key, self.foreign_key());
+        }
+        // The pass has waited too, but other jobs may have used up the time since.
+        self.wait_for_time().await;
+        (key.clone(), self.attempt(self.options.timeout, || job(key, value)).await)
+    }
+
+    fn foreign_key(&self) -> Attempt<()> {
+        let error = format!(
+            "another worker owns this key: it must be the number that you split by, \
+             with `key % {} = {}`. Put any other id into the value",
+            self.lease.n(),
+            self.lease.i(),
+        );
+        Attempt::Failed { error, began: self.hub.time.now() }
+    }
+
+    /// Returns whether jobs have guaranteed time, and the drain window is too short for one now.
+    ///
+    /// One check at a job's start is enough, because the drain deadline of a pair never moves
+    /// earlier until the work has ended.
+    pub(super) fn lacks_time(&self) -> bool {
+        self.options.is_guaranteed && self.lease.drain_window().remaining() <= self.options.timeout
+    }
+
+    /// Waits until a job would not [lack time](Self::lacks_time), or until the lease has ended.
+    pub(super) async fn wait_for_time(&self) {
+        while self.lacks_time() && self.lease.is_live() {
+            self.lease.pause(self.hub.group.interval() / CHECKS_PER_INTERVAL).await;
+        }
+    }
+
+    /// Runs the load or the job that `start` creates, unless the lease has ended.
+    pub(super) async fn attempt<T, E: Display, F: Future<Output = Result<T, E>>>(
+        &self,
+        timeout: Duration,
+        start: impl FnOnce() -> F,
+    ) -> Attempt<T> {
+        let Self { lease, hub, .. } = self;
+        if !lease.is_live() {
+            return Attempt::NotStarted;
+        }
+        let began = hub.time.now();
+        let failed = |error| Attempt::Failed { error, began };
+        // This block also creates and drops the user's future, so that those panics are caught too.
+        let supervised = async {
+            let mut timer = pin!(hub.time.clone().sleep_until(began.saturating_add(timeout)));
+            let mut work = pin!(start());
+            poll_fn(|cx| {
+                // The check in `run` is not enough. Many jobs have their turn in one of its polls,
+                // and the process can freeze in any of them.
+                if !lease.is_live() && !lease.may_finish() {
+                    return Poll::Ready(Attempt::Cancelled);
+                }
+                match work.as_mut().poll(cx) {
+                    Poll::Ready(Ok(output)) => Poll::Ready(Attempt::Succeeded(output)),
+                    Poll::Ready(Err(error)) => Poll::Ready(failed(format!("{error:#}"))),
+                    Poll::Pending => {
+                        let expiry = timer.as_mut().poll(cx);
+                        expiry.map(|()| failed(format!("timed out after {timeout:?}")))
+                    }
+                }
+            })
+            .await
+        };
+        AssertUnwindSafe(supervised).catch_unwind().await.unwrap_or_else(|panic| {
+            let description = describe_panic(&*panic);
+            hub.first_panic.record(&description);
+            failed(description)
+        })
+    }
+}

@@ -1,0 +1,170 @@
+//! The running jobs of `run_jobs`, and the backoffs of the keys that have failed.
+//!
+//! The jobs make progress only while one of the set's methods is awaited. So every wait of a pass
+//! goes through the set.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+use n_and_i_core::Instant;
+
+use super::attempt::{Attempt, JobContext};
+use crate::log_target::TARGET;
+use crate::run::backoff::{Backoff, with_jitter};
+use crate::run::fair_set::FairSet;
+use crate::run::outcome::catch_panic;
+use crate::run::task_warnings::TaskWarnings;
+use crate::runtime::first_of;
+use crate::telemetry::metrics;
+use crate::worker::Hub;
+
+/// How long a pass waits to start one job before it warns, unless two intervals are longer.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+pub(super) struct JobSet<'a, K, F> {
+    context: &'a JobContext<'a>,
+    warnings: &'a TaskWarnings,
+    futures: FairSet<F>,
+    /// The key of each future, with the backoff from its earlier failures.
+    running: BTreeMap<K, Backoff>,
+    /// The keys whose last job has failed recently.
+    failed: BTreeMap<K, Retry>,
+    /// Counts the failures, to vary the jitter.
+    failures: u32,
+    /// Whether a job has found its drain deadline passed.
+    has_cancelled: bool,
+}
+
+struct Retry {
+    backoff: Backoff,
+    not_before: Instant,
+}
+
+impl<'a, K: Ord + Clone + Debug, F: Future<Output = (K, Attempt<()>)>> JobSet<'a, K, F> {
+    pub(super) fn new(context: &'a JobContext<'a>, warnings: &'a TaskWarnings) -> Self {
+        Self {
+            context,
+            warnings,
+            futures: FairSet::new(&context.hub.time),
+            running: BTreeMap::new(),
+            failed: BTreeMap::new(),
+            failures: 0,
+            has_cancelled: false,
+        }
+    }
+
+    /// Returns the keys that run or back off. Forgets old failures, whose tasks may be gone.
+    pub(super) fn busy_keys(&mut self) -> BTreeSet<K> {
+        let now = self.context.hub.time.now();
+        self.failed.retain(|_, retry| now < retry.not_before.saturating_add(Backoff::MAX));
+        let backing_off = self.failed.iter().filter(|(_, retry)| now < retry.not_before);
+        self.running.keys().chain(backing_off.map(|(key, _)| key)).cloned().collect()
+    }
+
+    /// Adds the job for a key that has none.
+    pub(super) fn add(&mut self, key: K, job: F) {
+        let backoff = self.failed.remove(&key).map(|retry| retry.backoff).unwrap_or_default();
+        self.running.insert(key, backoff);
+        self.futures.push(job);
+    }
+
+    /// Runs the jobs until `other` completes.
+    pub(super) async fn run_beside<T>(
+        &mut self,
+        mut other: Pin<&mut impl Future<Output = T>>,
+    ) -> T {
+        poll_fn(|cx| {
+            let polled = other.as_mut().poll(cx);
+            if polled.is_pending() {
+                self.run_slice(cx);
+            }
+            polled
+        })
+        .await
+    }
+
+    /// Runs the jobs until the limit and the drain window have room for one more.
+    pub(super) async fn run_until_one_may_start(&mut self) {
+        let context = self.context;
+        let limit = context.options.limit;
+        if self.running.len() >= limit {
+            warn_if_stuck(context.hub, "the limit", self.run_until_fewer_than(limit)).await;
+        }
+        if context.lacks_time() {
+            let renewal = pin!(context.wait_for_time());
+            warn_if_stuck(context.hub, "the timeout", self.run_beside(renewal)).await;
+        }
+    }
+
+    /// Runs the jobs to their end, at most until the drain deadline. Returns whether all have ended
+    /// in time.
+    pub(super) async fn drain(&mut self) -> bool {
+        let deadline = pin!(self.context.lease.drain_window().closed());
+        first_of(deadline, pin!(self.run_until_fewer_than(1))).await;
+        self.running.is_empty() && !self.has_cancelled
+    }
+
+    async fn run_until_fewer_than(&mut self, count: usize) {
+        poll_fn(|cx| {
+            if self.running.len() < count {
+                return Poll::Ready(());
+            }
+            self.run_slice(cx);
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// Lets the woken jobs take turns for one slice, and asks for another poll if one has ended.
+    ///
+    /// The caller must return `Pending` even then. Otherwise jobs that never wait would follow each
+    /// other without a break, and the driver, which may share the thread, could not renew the lease.
+    fn run_slice(&mut self, cx: &mut Context<'_>) {
+        let hub = self.context.hub;
+        let running_before = self.running.len();
+        self.futures.poll_turns(cx, |(key, attempt)| {
+            let mut backoff = self.running.remove(&key).unwrap_or_default();
+            match attempt {
+                Attempt::Succeeded(()) | Attempt::NotStarted => {}
+                Attempt::Cancelled => self.has_cancelled = true,
+                Attempt::Failed { error, began } => {
+                    let now = hub.time.now();
+                    backoff.ran_for(now.saturating_duration_since(began));
+                    self.failures = self.failures.wrapping_add(1);
+                    let delay = with_jitter(backoff.next_delay(), self.failures);
+                    metrics::work_failed(&hub.group);
+                    self.warnings.task_failed(None, &key, &error, Some(delay));
+                    let not_before = now.saturating_add(delay);
+                    self.failed.insert(key, Retry { backoff, not_before });
+                }
+            }
+        });
+        if self.running.len() < running_before {
+            // After a plain wake-up, Tokio would run dozens of slices before it sees a timer.
+            (hub.time.cooperation().wake_after_io)(cx);
+        }
+    }
+}
+
+impl<K, F> Drop for JobSet<'_, K, F> {
+    /// Cancels the remaining jobs. A panic in a job's destructor must not end the worker.
+    fn drop(&mut self) {
+        let hub = self.context.hub;
+        let futures = std::mem::replace(&mut self.futures, FairSet::new(&hub.time));
+        catch_panic(&hub.first_panic, || drop(futures));
+    }
+}
+
+/// Awaits `wait`, and warns once if that exhausts the [`PATIENCE`].
+async fn warn_if_stuck(hub: &Hub, cause: &str, wait: impl Future<Output = ()>) {
+    let patience = pin!(hub.time.sleep_for(PATIENCE.max(2 * hub.group.interval())));
+    if let Either::Right(((), wait)) = select(pin!(wait), patience).await {
+        tracing::warn!(target: TARGET, group = hub.group.name(), cause, "no job can start");
+        wait.await;
+    }
+}
