@@ -1,8 +1,10 @@
-//! What `run_tasks` costs, by the number of tasks in one worker.
+//! What `run_tasks` costs, by the number of tasks in one worker. [`jobs`] measures `run_jobs`.
 //!
-//! `cargo bench -p n-and-i-performance --bench tasks` takes some seconds. Time is virtual, so only
+//! `cargo bench -p n-and-i-performance --bench tasks` takes a minute. Time is virtual, so only
 //! computation is measured. Keys have 16 bytes, like UUIDs. Memory is the heap, including the
 //! task's own future and timer. Its peak also includes a reload.
+
+mod jobs;
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -40,6 +42,8 @@ fn main() {
     let polls = polls_per_job(100_000);
     println!("With 100,000 timers at once, a job takes {polls:.2} polls.");
     assert!(polls < 1.05, "tasks are polled when they cannot make progress");
+
+    jobs::compare_with_spawning();
 }
 
 /// Returns a worker that is alone in its group, and the source of its tasks.
