@@ -1,0 +1,57 @@
+//! Sends the unsent mail of a PostgreSQL table, with pairs. No deployment and no outage of Redis
+//! makes it send a mail twice. A crash, a freeze, or a failure after the delivery still can.
+//!
+//! Create the table from `docs/guides/getting-started.md`, and start this in several terminals:
+//!
+//! ```sh
+//! POSTGRES_URL=postgres://postgres@127.0.0.1/postgres cargo run --example pairs-mail-sender
+//! ```
+
+use std::{env, time::Duration};
+
+use n_and_i_redis::RedisRegistry;
+use n_and_i_tokio::{BoxError, Config, JobOptions, Lease, discover, shutdown_signal};
+use sqlx::PgPool;
+
+/// Fewer than the pool's 10 connections, because waiting for one spends a job's timeout.
+const JOB_LIMIT: usize = 8;
+const JOB_TIMEOUT: Duration = Duration::from_secs(10);
+const INTERVAL: Duration = Duration::from_secs(20);
+
+const UNSENT: &str = "SELECT id, recipient FROM mail
+    WHERE id % $1 = $2 AND NOT sent AND id <> ALL($3)
+    ORDER BY tried NULLS FIRST, id LIMIT 100";
+
+#[tokio::main]
+async fn main() -> Result<(), BoxError> {
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+    let postgres_url = env::var("POSTGRES_URL").or(Err("set POSTGRES_URL"))?;
+    let db = PgPool::connect(&postgres_url).await?;
+    let redis_url = env::var("REDIS_URL").unwrap_or("redis://127.0.0.1".into());
+    let redis = RedisRegistry::connect(redis_url).await?;
+    let config = Config::new("mail-sender", INTERVAL)?;
+    let options = JobOptions::new(JOB_LIMIT, JOB_TIMEOUT)?.with_guaranteed_time(&config)?;
+    let peers = discover(redis, config)?.with_graceful_shutdown(shutdown_signal());
+    println!("waiting for a pair, which can take over a minute");
+    let work = peers.run(async move |lease| {
+        println!("sends the mail with id % {} = {}", lease.n(), lease.i());
+        let load = |skipped| unsent(&db, &lease, skipped);
+        lease.run_jobs(&options, load, |id, recipient| send(&db, id, recipient)).await;
+        Ok(())
+    });
+    work.await
+}
+
+/// Loads this worker's mail, without the ids that are running or have just failed.
+async fn unsent(db: &PgPool, lease: &Lease, skipped: Vec<i64>) -> sqlx::Result<Vec<(i64, String)>> {
+    sqlx::query_as(UNSENT).bind(lease.n()).bind(lease.i()).bind(skipped).fetch_all(db).await
+}
+
+async fn send(db: &PgPool, id: i64, recipient: String) -> Result<(), BoxError> {
+    // Stamp the row first, so that a mail that hangs or fails goes to the back of the queue.
+    sqlx::query("UPDATE mail SET tried = now() WHERE id = $1").bind(id).execute(db).await?;
+    tokio::time::sleep(Duration::from_secs(2)).await; // deliver the mail here
+    sqlx::query("UPDATE mail SET sent = true WHERE id = $1").bind(id).execute(db).await?;
+    println!("sent mail {id} to {recipient}");
+    Ok(())
+}

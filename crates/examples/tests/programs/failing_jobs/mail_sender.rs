@@ -1,0 +1,209 @@
+//! `pairs-mail-sender` in real processes, on Redis and PostgreSQL, with shorter times.
+//!
+//! A mail's recipient says what its delivery does. Only a stall of the machine for about three
+//! seconds can make a healthy job time out.
+
+use std::collections::BTreeSet;
+use std::future::pending;
+use std::process::Command;
+use std::time::Duration;
+use std::{env, thread};
+
+use n_and_i_test_support::{Process, Processes, RedisServer, eventually};
+use n_and_i_tokio::{Config, JobOptions};
+use sqlx::PgPool;
+use tokio::time::sleep;
+
+use super::command_for;
+use crate::database::Database;
+use crate::said;
+
+copied_example!(example, "pairs-mail-sender.rs");
+
+const GUIDE: &str = include_str!("../../../../../docs/guides/getting-started.md");
+const INTERVAL: Duration = Duration::from_secs(6);
+const JOB_TIMEOUT: Duration = Duration::from_secs(6);
+const LONGEST_JOB: Duration = Duration::from_secs(3);
+
+/// Returns the example's own options, unless the test has asked for others.
+fn choose_options(own: JobOptions, limit: usize, config: &Config) -> JobOptions {
+    let options = match env::var("OPTIONS").unwrap().as_str() {
+        "own" => Ok(own),
+        "no guarantee" => JobOptions::new(limit, JOB_TIMEOUT),
+        "high limit" => JobOptions::new(32, JOB_TIMEOUT).unwrap().with_guaranteed_time(config),
+        "short timeout" => JobOptions::new(limit, Duration::from_millis(300)),
+        unknown => panic!("there are no options {unknown:?}"),
+    };
+    options.unwrap()
+}
+
+/// Replaces the example's placeholder. The mail goes out first, and its confirmation takes time.
+async fn deliver(db: &PgPool, id: i64, recipient: &str) -> sqlx::Result<()> {
+    if recipient == "locking" {
+        let mut transaction = db.begin().await?;
+        let lock = sqlx::query("SELECT FROM mail WHERE id = $1 FOR UPDATE").bind(id);
+        lock.execute(&mut *transaction).await?;
+        println!("delivers {id}");
+        sleep(LONGEST_JOB).await;
+        return transaction.commit().await;
+    }
+    println!("delivers {id}");
+    match recipient {
+        "dead" => pending().await,
+        // Each of these outlasts the drain window in an outage.
+        "slow" => sleep(LONGEST_JOB * u32::try_from(14 + id % 7).unwrap() / 20).await,
+        _ => {}
+    }
+    Ok(())
+}
+
+struct Service {
+    workers: Processes,
+    command: Command,
+    redis: RedisServer,
+    database: Database,
+}
+
+impl Service {
+    /// Starts the servers, with an empty table. Call this first in a test.
+    fn with_options(options: &str) -> Self {
+        let mut command = command_for(example::run);
+        let redis = RedisServer::start();
+        let database = Database::shared().with_tables_of(GUIDE);
+        database.sql("TRUNCATE mail RESTART IDENTITY");
+        command.env("REDIS_URL", redis.url()).env("POSTGRES_URL", database.url());
+        command.env("OPTIONS", options);
+        Self { workers: Processes::default(), command, redis, database }
+    }
+
+    fn start_worker(&mut self) {
+        let worker = self.workers.start(&mut self.command);
+        eventually("it starts", || worker.says("waiting for a pair").then_some(()));
+    }
+
+    fn add_mail(&self, count: usize, recipient: &str) {
+        self.database.sql(&format!(
+            "INSERT INTO mail (recipient) SELECT '{recipient}' FROM generate_series(1, {count})"
+        ));
+    }
+
+    fn count(&self, condition: &str) -> usize {
+        self.database.sql(&format!("SELECT count(*) FROM mail WHERE {condition}")).parse().unwrap()
+    }
+
+    /// Returns the id of each delivery so far, one worker after the other.
+    fn deliveries(&self) -> Vec<usize> {
+        let ids = self.workers.all().flat_map(|worker| said(worker, "delivers"));
+        ids.map(|id| id.parse().unwrap()).collect()
+    }
+
+    /// Supplies mail until each worker delivers some, with the `n` of the present group.
+    fn keep_busy_until_settled(&self) {
+        let workers = &self.workers.present;
+        let delivered = |worker: &Process| said(worker, "delivers").len();
+        let earlier: Vec<_> = workers.iter().map(delivered).collect();
+        let modulus = format!("{} =", workers.len());
+        eventually("all workers share the mail", || {
+            thread::sleep(Duration::from_secs(1));
+            if self.count("NOT sent") < 100 {
+                self.add_mail(60, "slow");
+            }
+            let is_settled = workers.iter().zip(&earlier).all(|(worker, &earlier)| {
+                let pair = said(worker, "sends the mail with id %").pop().unwrap_or_default();
+                pair.starts_with(&modulus) && delivered(worker) > earlier
+            });
+            is_settled.then_some(())
+        });
+    }
+
+    /// Waits until each mail is sent, stops the workers, and returns the number of repeats.
+    fn finish(mut self) -> usize {
+        eventually("all mail is sent", || (self.count("NOT sent") == 0).then_some(()));
+        self.workers.stop(self.workers.present.len());
+        let deliveries = self.deliveries();
+        let mails = self.count("true");
+        assert_eq!(BTreeSet::from_iter(&deliveries).len(), mails, "each mail is delivered");
+        println!("{mails} mails had {} deliveries", deliveries.len());
+        repeats(&deliveries)
+    }
+}
+
+fn repeats(deliveries: &[usize]) -> usize {
+    deliveries.len() - BTreeSet::from_iter(deliveries).len()
+}
+
+/// Runs three workers through a join, a stop, a rolling update and a stall of Redis.
+fn repeats_in_a_deployment(options: &str) -> usize {
+    let mut service = Service::with_options(options);
+    for _ in 0..3 {
+        service.start_worker();
+    }
+    service.keep_busy_until_settled();
+
+    service.start_worker();
+    service.keep_busy_until_settled();
+
+    service.workers.stop(1);
+    service.keep_busy_until_settled();
+
+    for _ in 0..3 {
+        service.start_worker();
+        service.workers.stop(1);
+        service.keep_busy_until_settled();
+    }
+
+    // Every lease runs out in this time, and the mail must not run out before that.
+    service.add_mail(40, "slow");
+    service.redis.suspend();
+    thread::sleep(2 * INTERVAL);
+    service.redis.resume();
+    service.keep_busy_until_settled();
+    service.finish()
+}
+
+#[test]
+#[ignore = "real fault scenario"]
+fn each_mail_is_sent_exactly_once_through_a_deployment_and_a_stall_of_redis() {
+    assert_eq!(repeats_in_a_deployment("own"), 0);
+}
+
+#[test]
+#[ignore = "real fault scenario"]
+fn without_guaranteed_time_the_same_history_repeats_mail() {
+    assert_ne!(repeats_in_a_deployment("no guarantee"), 0);
+}
+
+#[test]
+#[ignore = "long run in real time"]
+fn jobs_that_hold_a_connection_repeat_no_mail_with_a_limit_below_the_pool() {
+    let mut service = Service::with_options("own");
+    service.add_mail(40, "locking");
+    service.start_worker();
+    assert_eq!(service.finish(), 0);
+}
+
+#[test]
+#[ignore = "long run in real time"]
+fn jobs_that_hold_a_connection_repeat_mail_with_a_limit_above_the_pool() {
+    let mut service = Service::with_options("high limit");
+    service.add_mail(40, "locking");
+    service.start_worker();
+    eventually("a mail is repeated", || (repeats(&service.deliveries()) > 0).then_some(()));
+}
+
+#[test]
+#[ignore = "long run in real time"]
+fn mail_for_a_dead_host_gets_no_second_try_before_the_healthy_mail_behind_it() {
+    const DEAD: usize = 400;
+    let mut service = Service::with_options("short timeout");
+    service.add_mail(DEAD, "dead");
+    service.add_mail(200, "healthy");
+    service.start_worker();
+    eventually("the healthy mail is sent", || (service.count("sent") == 200).then_some(()));
+
+    // The backoff is not scaled down, so with this timeout it would let the healthy mail through in
+    // any order of the rows. Only the order of the deliveries shows that the stamp works.
+    let deliveries = service.deliveries();
+    let first_healthy = deliveries.iter().position(|&id| id > DEAD).unwrap();
+    assert_eq!(repeats(&deliveries[..first_healthy]), 0);
+}
