@@ -26,7 +26,6 @@ pub(crate) async fn run() -> Result<(), Box<dyn Error>> {
     Ok(work.await?)
 }
 
-#[clippy::msrv = "1.88"]
 async fn serve(task: &Task<i64>) -> io::Result<()> {
     while task.is_live() {
         simulate_faults(*task.key());
