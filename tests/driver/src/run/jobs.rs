@@ -1,5 +1,6 @@
 //! `Lease::run_jobs`.
 
+mod busy_thread;
 mod guaranteed_time;
 
 use std::cell::{Cell, RefCell};
@@ -184,20 +185,6 @@ async fn no_job_resumes_after_a_freeze_in_another_job_or_in_the_load() {
         };
         lease.run_jobs(&options(32, SECOND), load, job).await;
         assert_eq!(resumed.get(), usize::from(!is_in_load));
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_backlog_that_computes_on_the_drivers_thread_keeps_the_lease() {
-    for (limit, period) in
-        [(1, SECOND), (32, SECOND), (usize::MAX, SECOND), (usize::MAX, SECOND / 100)]
-    {
-        let (_peers, lease) = first_lease().await;
-        let job = async |_, ()| DONE.map(|()| block(0.03));
-        let work = async move {
-            run_for(60.0, lease.run_jobs(&options(limit, period), |_| tasks(1000), job)).await;
-        };
-        tokio::spawn(work).await.unwrap();
     }
 }
 

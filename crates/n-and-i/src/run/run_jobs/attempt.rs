@@ -73,8 +73,8 @@ impl JobContext<'_> {
 
     /// Returns whether jobs have guaranteed time, and the drain window is too short for one now.
     ///
-    /// One check at a job's start is enough, because the drain deadline of a pair never moves
-    /// earlier until the work has ended.
+    /// One check at a job's start is enough, because under `run` the drain deadline of a pair never
+    /// moves earlier until the work has ended.
     pub(super) fn lacks_time(&self) -> bool {
         self.options.is_guaranteed && self.lease.drain_window().remaining() <= self.options.timeout
     }

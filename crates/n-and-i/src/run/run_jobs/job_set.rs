@@ -50,7 +50,7 @@ impl<'a, K: Ord + Clone + Debug, F: Future<Output = (K, Attempt<()>)>> JobSet<'a
         Self {
             context,
             warnings,
-            futures: FairSet::new(&context.hub.time),
+            futures: FairSet::refilled(&context.hub.time),
             running: BTreeMap::new(),
             failed: BTreeMap::new(),
             failures: 0,
@@ -78,7 +78,16 @@ impl<'a, K: Ord + Clone + Debug, F: Future<Output = (K, Attempt<()>)>> JobSet<'a
         &mut self,
         mut other: Pin<&mut impl Future<Output = T>>,
     ) -> T {
+        // Either side can spend the runtime's whole budget for a poll, as a load does that streams
+        // many rows. The other side then finds none of its sockets ready, while its timeout runs on.
+        // So they take turns to go first.
+        let mut jobs_go_first = true;
         poll_fn(|cx| {
+            jobs_go_first = !jobs_go_first;
+            if jobs_go_first {
+                self.run_slice(cx);
+                return other.as_mut().poll(cx);
+            }
             let polled = other.as_mut().poll(cx);
             if polled.is_pending() {
                 self.run_slice(cx);
@@ -115,18 +124,16 @@ impl<'a, K: Ord + Clone + Debug, F: Future<Output = (K, Attempt<()>)>> JobSet<'a
                 return Poll::Ready(());
             }
             self.run_slice(cx);
+            // Yield even if there is room now. Otherwise jobs that never wait would follow each
+            // other without a break, and a driver on the same thread could not renew the lease.
             Poll::Pending
         })
         .await;
     }
 
     /// Lets the woken jobs take turns for one slice, and asks for another poll if one has ended.
-    ///
-    /// The caller must return `Pending` even then. Otherwise jobs that never wait would follow each
-    /// other without a break, and the driver, which may share the thread, could not renew the lease.
     fn run_slice(&mut self, cx: &mut Context<'_>) {
         let hub = self.context.hub;
-        let running_before = self.running.len();
         self.futures.poll_turns(cx, |(key, attempt)| {
             let mut backoff = self.running.remove(&key).unwrap_or_default();
             match attempt {
@@ -144,10 +151,6 @@ impl<'a, K: Ord + Clone + Debug, F: Future<Output = (K, Attempt<()>)>> JobSet<'a
                 }
             }
         });
-        if self.running.len() < running_before {
-            // After a plain wake-up, Tokio would run dozens of slices before it sees a timer.
-            (hub.time.cooperation().wake_after_io)(cx);
-        }
     }
 }
 

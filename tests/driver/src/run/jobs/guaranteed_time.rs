@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use n_and_i::{Config, JobOptions};
-use n_and_i_test_support::Server;
 use n_and_i_test_support::paused::{block, join, pairs, pass};
+use n_and_i_test_support::{Log, Server};
 use tokio::time::Instant;
 
 use super::{DONE, SECOND, first_lease, guaranteed, run_for, tasks};
@@ -14,11 +14,14 @@ use super::{DONE, SECOND, first_lease, guaranteed, run_for, tasks};
 /// Runs jobs of almost an interval through a join, a hand-off, a stop, an outage and data loss.
 /// Returns how many were cancelled.
 async fn cancelled_jobs(options: &JobOptions) -> usize {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
     let (server, unfinished) = (Server::new(), Cell::new(0));
     let lives = [(0.0, 91.0), (0.1, 132.0), (0.2, 280.0), (43.0, 280.0), (90.0, 280.0)];
     let workers = lives.map(async |(start, stop)| {
         pass(start).await;
         let (link, finished) = (server.link(), Cell::new(0));
+        link.enable_hand_offs();
         let peers = join(link.clone(), pairs("jobs")).with_graceful_shutdown(pass(stop - start));
         let job = async |_, ()| {
             unfinished.set(unfinished.get() + 1);
@@ -42,6 +45,8 @@ async fn cancelled_jobs(options: &JobOptions) -> usize {
         assert!(finished.get() >= 5, "the worker that began at {start} starves");
     });
     join_all(workers).await;
+    let mut roles = log.events().into_iter().filter_map(|mut event| event.fields.remove("part"));
+    assert!(roles.any(|role| role == "took-over"), "the history has no hand-off");
     unfinished.get()
 }
 
