@@ -1,4 +1,5 @@
-//! `with_guaranteed_time` keeps its promise under every fault but crashes and freezes.
+//! `with_guaranteed_time` keeps its promise under every fault but freezes. A crash ends the jobs of
+//! its own worker, and must cancel no others.
 
 use std::cell::Cell;
 use std::cmp::Ordering;
@@ -25,7 +26,7 @@ fn histories(seed: u64) -> impl Iterator<Item = (Scenario, Config)> {
     let mut all =
         Faults::all().with(Fault::OtherInterval, 0.02).with(Fault::LostAfterRefusal, 0.02);
     all.clock_rate = 0.0075;
-    for excluded in [Fault::Crash, Fault::ShortStall, Fault::LongStall] {
+    for excluded in [Fault::ShortStall, Fault::LongStall] {
         all = all.with(excluded, 0.0);
     }
     // Under all faults at once, few leases last. These let most renewals succeed, but spoil the
@@ -54,8 +55,8 @@ struct Jobs {
 /// Runs jobs of up to almost `timeout` back to back, so that they start at any time of an interval.
 async fn work(member: Member, options: JobOptions, timeout: Duration, jobs: Rc<Jobs>) {
     let unfinished = Cell::new(0);
-    // The end of the rehearsal drops the worker like a crash. So a job counts as cancelled only if
-    // `run` goes on without it.
+    // A crash and the end of the rehearsal drop this whole future. So a job counts as cancelled
+    // only if `run` goes on without it.
     let count_cancelled = || jobs.cancelled.update(|count| count + unfinished.take());
     let job = async |_, share_of_timeout| {
         unfinished.update(|count| count + 1);
@@ -77,7 +78,7 @@ async fn work(member: Member, options: JobOptions, timeout: Duration, jobs: Rc<J
 
 fn run_jobs(seed: u64, configure: fn(JobOptions, &Config) -> JobOptions) -> Rc<Jobs> {
     let jobs = Rc::new(Jobs::default());
-    let timeout = INTERVAL / [4, 2, 1][usize::try_from(seed % 3).unwrap()];
+    let timeout = INTERVAL / [2, 1, 4][usize::try_from(seed % 3).unwrap()];
     for (scenario, config) in histories(seed) {
         let options = configure(JobOptions::new(3, timeout).unwrap(), &config);
         let consumer = |member| work(member, options.clone(), timeout, Rc::clone(&jobs));

@@ -44,6 +44,10 @@ impl JobOptions {
     /// graceful shutdown or outage of Redis cancels it. A crash, a freeze, or a timeout or an error
     /// after the side effect still repeats a job.
     ///
+    /// The guarantee holds under [`run`](crate::Peers::run). In a loop over
+    /// [`next`](crate::Peers::next), await `run_jobs` before you call `next` or `finished`, because a
+    /// shutdown does not wait that long for a spawned call. Give the process two intervals to stop.
+    ///
     /// Starts pause before each renewal, for up to the timeout. So choose an interval of two
     /// timeouts or more, if you can. `config` must be the worker's.
     ///

@@ -58,12 +58,14 @@ impl Lease<Pairs> {
     ///   row as done needs no claim, unless `load` reads from a replica or a cache.
     /// - **`load` gets the keys that will be skipped.** A query with a `LIMIT` must exclude them.
     ///   It must also put the rows last that were tried last, or failing rows can fill every list.
+    /// - **Put the longest overdue task first.** If a fixed list outlasts the period, its last jobs
+    ///   still run when the next load begins, so those tasks miss every second list.
     ///
     /// # Failures
     ///
     /// An error, a panic or a timeout fails only that job, and is logged as `task failed`. Its key
     /// is skipped for a backoff from a second up to 90 seconds, which a new lease forgets. A failed
-    /// load is retried with a backoff too. In tests, check
+    /// load is retried with a backoff of up to a minute. In tests, check
     /// [`caught_panic`](crate::Handle::caught_panic).
     ///
     /// A job that hangs counts towards the limit until its timeout. So as many hanging jobs as the

@@ -38,7 +38,11 @@ async fn run_two_workers(work: impl AsyncFn(&Lease, &JobOptions), is_done: impl 
     let handles = workers.each_ref().map(n_and_i::Peers::handle);
     let running = workers.map(|peers| {
         peers.run(async |lease| {
-            work(&lease, &options).await;
+            // One worker may get a lease before the other is counted, and must not do all the work.
+            if lease.n() == 2 {
+                work(&lease, &options).await;
+            }
+            lease.ended().await;
             Ok::<_, BoxError>(())
         })
     });
