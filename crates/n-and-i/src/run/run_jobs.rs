@@ -12,19 +12,25 @@ mod job_set;
 use std::fmt::{Debug, Display};
 use std::pin::pin;
 use std::sync::Arc;
-
-use futures_util::future::join;
+use std::time::Duration;
 
 use super::backoff::Backoff;
 use super::outcome::report_dropped;
 use super::task_warnings::TaskWarnings;
 use crate::config::{JobOptions, Pairs};
 use crate::ownership::Lease;
-use crate::runtime::{first_of, yield_now};
+use crate::runtime::first_of;
 use crate::telemetry::metrics;
 use crate::worker::Hub;
 use attempt::{Attempt, JobContext};
 use job_set::JobSet;
+
+/// The pause after a pass that has outlasted its period.
+///
+/// Such a pass may never have waited. After a mere yield, Tokio would run dozens of them before it
+/// checks its sockets and timers, and a driver on the same thread would miss its renewal. A timer
+/// fires only in such a check.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
 
 impl Lease<Pairs> {
     /// Loads the tasks that are due once per [period](JobOptions::with_period), and runs `job` for
@@ -51,7 +57,8 @@ impl Lease<Pairs> {
     ///   list. Rows that it had claimed would get no job.
     /// - **The key is the number that you split by**, such as an id, a hash or a customer's id. If
     ///   that is not the row's id, put the id into the value. A key that the lease does not
-    ///   [own](Lease::owns) gets no job, and is logged as `task failed`. Its sign is ignored.
+    ///   [own](Lease::owns) gets no job, and is logged as `task failed`. Its sign is ignored. Any
+    ///   integer type works, except `usize`, `isize` and `u128`.
     /// - **A key has one job at a time.** Of equal keys in a list, the first wins, and the others
     ///   must come first in a later list to get their job.
     /// - **A key is skipped if its job was running when the load began.** So a job that marks its
@@ -84,9 +91,14 @@ impl Lease<Pairs> {
     ///
     /// # Closures
     ///
-    /// The jobs take turns inside this future, so they must not block. If `job` is an async
-    /// closure, let it borrow what it uses, because with `move` it may not implement `Fn`. The
-    /// closure for `run` does need `async move |lease|` if you spawn the worker.
+    /// The load and the jobs take turns inside this future, so they must not block. If jobs compute,
+    /// keep the limit small, or await `run` in `main` on a multi-threaded runtime. Otherwise
+    /// hundreds of them beside a large load can hold up the renewal.
+    ///
+    /// If `load` or `job` is an async closure, let it borrow what it uses, and keep changing state in
+    /// a `Mutex` or an atomic. With `move` or a mutable borrow, it may not implement `FnMut`. If it
+    /// uses `?`, name its error type, as in `Ok::<_, BoxError>(())`. The closure for `run` does need
+    /// `async move |lease|` if you [spawn the worker](crate::Peers::run).
     pub async fn run_jobs<K, V, L, LE, J, JE>(
         &self,
         options: &JobOptions,
@@ -109,8 +121,7 @@ impl Lease<Pairs> {
         let passes = async {
             let mut load_backoff = Backoff::default();
             loop {
-                // The period counts from here, although nothing awaits it before the pass ends.
-                let mut pause = hub.time.sleep_for(options.period);
+                let mut next_load = hub.time.now().saturating_add(options.period);
                 let mut skipped = jobs.busy_keys();
                 let keys = skipped.iter().cloned().collect();
                 let loading = pin!(context.attempt(options.load_timeout, || load(keys)));
@@ -128,12 +139,13 @@ impl Lease<Pairs> {
                     Attempt::Failed { error, .. } => {
                         metrics::work_failed(&hub.group);
                         warnings.load_failed(&error);
-                        pause = hub.time.sleep_for(load_backoff.next_delay());
+                        next_load = hub.time.now().saturating_add(load_backoff.next_delay());
                     }
                     Attempt::NotStarted | Attempt::Cancelled => return,
                 }
-                // Always yield, because a load that never waits may have outlasted the period.
-                jobs.run_beside(pin!(join(yield_now(), pause))).await;
+                let earliest = hub.time.now().saturating_add(SHORTEST_PAUSE);
+                let pause = hub.time.clone().sleep_until(next_load.max(earliest));
+                jobs.run_beside(pin!(pause)).await;
             }
         };
         let summaries = pin!(warnings.summarize());

@@ -11,6 +11,7 @@ use futures_util::future::join_all;
 use n_and_i::{Config, ConfigError, JobOptions, Lease, Peers};
 use n_and_i_test_support::paused::{block, join, pairs, pass};
 use n_and_i_test_support::{Log, Server};
+use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -171,14 +172,19 @@ async fn no_job_resumes_after_a_freeze_in_another_job_or_in_the_load() {
         let (_peers, lease) = first_lease().await;
         let resumed = Cell::new(0);
         let began = Instant::now();
+        // The second load wakes all jobs, so they wait for their turn when the freeze begins.
+        let second_load = Notify::new();
         let load = |_| {
-            if is_in_load && began.elapsed() >= SECOND {
-                block(60.0);
+            if began.elapsed() >= SECOND {
+                second_load.notify_waiters();
+                if is_in_load {
+                    block(60.0);
+                }
             }
             tasks(32)
         };
         let job = async |_, ()| {
-            pass(1.0).await;
+            second_load.notified().await;
             resumed.set(resumed.get() + 1);
             block(60.0);
             DONE
@@ -263,12 +269,12 @@ async fn the_first_of_equal_keys_wins_silently_and_the_others_follow_in_later_pa
     let unsent = RefCell::new(vec![(7, "a"), (8, "b"), (7, "c"), (7, "d")]);
     let sent = RefCell::new(Vec::new());
     let load = async |_| Ok::<_, &str>(unsent.borrow().clone());
-    let send = async |key, row| {
+    let job = async |key, row| {
         unsent.borrow_mut().retain(|&other| other != (key, row));
         sent.borrow_mut().push((row, began.elapsed().as_secs()));
         DONE
     };
-    run_for(5.0, lease.run_jobs(&options(1, SECOND), load, send)).await;
+    run_for(5.0, lease.run_jobs(&options(1, SECOND), load, job)).await;
     assert_eq!(sent.take(), [("a", 0), ("b", 0), ("c", 1), ("d", 2)]);
     assert_eq!(log.count("task failed"), 0);
 }

@@ -76,7 +76,7 @@ async fn two_uuids_with_one_hash_both_get_their_job_although_the_first_keeps_fai
     insert.bind(&ids).execute(db).await.unwrap();
 
     let tried = RefCell::new(BTreeSet::new());
-    let send = async |_hash: i32, id: String| {
+    let job = async |_hash: i32, id: String| {
         let stamp = sqlx::query("UPDATE mail SET tried = now() WHERE id = $1::uuid");
         stamp.bind(&id).execute(db).await?;
         tried.borrow_mut().insert(id.clone());
@@ -92,7 +92,7 @@ async fn two_uuids_with_one_hash_both_get_their_job_although_the_first_keeps_fai
             let query = sqlx::query_as(sql_under("A hash as the key of a job"));
             query.bind(lease.n()).bind(lease.i()).bind(skipped).fetch_all(db)
         };
-        lease.run_jobs(options, load, &send).await;
+        lease.run_jobs(options, load, &job).await;
     };
     run_two_workers(work, || tried.borrow().len() == ids.len()).await;
 }
@@ -110,7 +110,7 @@ async fn an_outbox_keeps_each_customers_order_although_jobs_differ_in_length_and
 
     let failing_once = RefCell::new(BTreeSet::from([4, 100, 333]));
     let sent = RefCell::new(BTreeMap::<i64, Vec<i64>>::new());
-    let send = async |customer: i64, id: i64| {
+    let job = async |customer: i64, id: i64| {
         tokio::time::sleep(Duration::from_millis(id.unsigned_abs() * 17 % 30)).await;
         if failing_once.borrow_mut().remove(&id) {
             return Err("the receiver is busy".into());
@@ -124,7 +124,7 @@ async fn an_outbox_keeps_each_customers_order_although_jobs_differ_in_length_and
             let query = sqlx::query_as(sql_under("Rows that must stay in order"));
             query.bind(lease.n()).bind(lease.i()).fetch_all(db)
         };
-        lease.run_jobs(options, load, &send).await;
+        lease.run_jobs(options, load, &job).await;
     };
     let distinct_rows = || sent.borrow().values().flatten().collect::<BTreeSet<_>>().len();
     run_two_workers(work, || distinct_rows() == ROWS).await;

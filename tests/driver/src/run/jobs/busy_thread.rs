@@ -24,6 +24,22 @@ async fn a_backlog_that_computes_on_the_drivers_thread_keeps_the_lease() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_load_that_computes_for_longer_than_the_period_keeps_the_lease() {
+    for count in [0, 4] {
+        let (_peers, lease) = first_lease().await;
+        let load = move |_| {
+            block(0.055);
+            tasks(count)
+        };
+        let job = async |_, ()| DONE.map(|()| block(0.03));
+        let work = async move {
+            run_for(60.0, lease.run_jobs(&options(8, SECOND / 20), load, job)).await;
+        };
+        tokio::spawn(work).await.unwrap();
+    }
+}
+
 /// Spends Tokio's whole budget in each poll, like code that reads from a full socket.
 async fn stream_for(seconds: u32) {
     for _ in 0..seconds * 5_000 {
