@@ -23,8 +23,8 @@ pub enum Output {
     /// [`handle_view_reply`](super::Worker::handle_view_reply) or
     /// [`handle_view_failure`](super::Worker::handle_view_failure).
     ///
-    /// Do not ignore it. A worker publishes its loads with these requests, and one that publishes
-    /// nothing keeps its whole group from balancing.
+    /// Do not ignore it. A worker publishes its address and its loads with these requests. Without
+    /// them, nobody can forward requests to the worker, and its whole group stops balancing.
     AskView {
         /// Identifies the request.
         number: u64,
