@@ -11,6 +11,7 @@ mod worker;
 
 use std::time::Duration;
 
+use n_and_i::Config;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::family::{Environment, Random};
@@ -30,6 +31,8 @@ pub(crate) struct Scenario {
     workers: u32,
     /// The length of each worker's longest job. It runs shorter ones beside it.
     longest_job: Duration,
+    /// The workers' standby period, or `None` for the library's default.
+    standby: Option<Duration>,
     /// Begins at time zero.
     rollout: Option<Rollout>,
     events: Vec<(Duration, Event)>,
@@ -37,8 +40,8 @@ pub(crate) struct Scenario {
 
 #[derive(Clone, Copy, Debug)]
 enum Event {
-    /// This many workers start.
-    Start(u32),
+    /// A worker starts.
+    Start,
     /// This many workers get SIGTERM. The original workers go first, in a random order.
     Stop(u32),
     /// This many workers crash, in the same order.
@@ -58,15 +61,16 @@ enum Event {
 }
 
 impl Environment for Scenario {
-    async fn run(self, random: Random) -> Vec<Figure> {
-        let mut group = Group::settled(self.workers, self.longest_job, random).await;
+    async fn run(self, mut random: Random) -> Vec<Figure> {
+        let timeline = self.timeline(&mut random);
+        let mut group = Group::settled(self.workers, self.config(), self.longest_job, random).await;
 
         // An event can cancel a job that began before it. So the count starts one job earlier, and
         // all of that job is lost.
         let start = Instant::now();
         sleep(self.longest_job).await;
         let time_zero = Instant::now();
-        for (time, event) in self.timeline() {
+        for (time, event) in timeline {
             sleep_until(time_zero + time).await;
             group.apply(event);
         }
@@ -86,10 +90,18 @@ impl Environment for Scenario {
 }
 
 impl Scenario {
+    fn config(&self) -> Config {
+        let config = Config::new("group", INTERVAL).expect("the settings are valid");
+        match self.standby {
+            Some(standby) => config.with_standby(standby),
+            None => config,
+        }
+    }
+
     /// Returns the steps of the rollout and the other events, sorted by time.
-    fn timeline(&self) -> Vec<(Duration, Event)> {
+    fn timeline(&self, random: &mut Random) -> Vec<(Duration, Event)> {
         let mut timeline = match self.rollout {
-            Some(rollout) => rollout.steps(self.workers),
+            Some(rollout) => rollout.steps(self.workers, random),
             None => Vec::new(),
         };
         timeline.extend(&self.events);

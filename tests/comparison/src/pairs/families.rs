@@ -72,6 +72,14 @@ fn rollouts() -> Vec<Family<Scenario>> {
             scenario
         }));
     }
+    // Probes and `preStop` hooks delay SIGTERM, so the manual advises this standby period.
+    families.push(Family::new("pairs/rollout/late-sigterm", STRICT, |random| {
+        let mut scenario = group(ANY_GROUP, ANY_JOBS, random);
+        let overlap = time(seconds(5)..seconds(25), random);
+        scenario.standby = Some(seconds(30));
+        scenario.rollout = Some(Rollout { overlap, ..rollout(1, random) });
+        scenario
+    }));
     families
 }
 
@@ -80,7 +88,7 @@ fn changes_of_size() -> Vec<Family<Scenario>> {
         Family::new("pairs/scale/up", BROAD, |random| {
             let mut scenario = group(1..=20, ANY_JOBS, random);
             for _ in 0..random.random_range(1..=scenario.workers.div_ceil(2)) {
-                scenario.events.push((time(ZERO..seconds(3), random), Start(1)));
+                scenario.events.push((time(ZERO..seconds(3), random), Start));
             }
             scenario
         }),
@@ -96,7 +104,7 @@ fn changes_of_size() -> Vec<Family<Scenario>> {
         }),
         Family::new("pairs/crash/and-restart", BROAD, |random| {
             let restart = time(ZERO..seconds(10), random);
-            any_group(vec![(ZERO, Crash(1)), (restart, Start(1))], random)
+            any_group(vec![(ZERO, Crash(1)), (restart, Start)], random)
         }),
     ]
 }
@@ -107,7 +115,7 @@ fn kills() -> Vec<Family<Scenario>> {
             let mut scenario = group(ANY_GROUP, LONG_JOBS, random);
             let stop = overlap(random);
             let kill = stop + time(ZERO..scenario.longest_job / 2, random);
-            scenario.events = vec![(ZERO, Start(1)), (stop, Stop(1)), (kill, Kill)];
+            scenario.events = vec![(ZERO, Start), (stop, Stop(1)), (kill, Kill)];
             scenario
         }),
         // A known loss, which the mean of the family above hides, because later kills gain.
@@ -116,7 +124,7 @@ fn kills() -> Vec<Family<Scenario>> {
             // The manual's `minReadySeconds`.
             let stop = seconds(3);
             let kill = stop + time(ZERO..seconds(2), random);
-            scenario.events = vec![(ZERO, Start(1)), (stop, Stop(1)), (kill, Kill)];
+            scenario.events = vec![(ZERO, Start), (stop, Stop(1)), (kill, Kill)];
             scenario
         }),
         Family::new("pairs/kill-in-the-drain/in-a-rollout", BROAD, |random| {
@@ -176,6 +184,7 @@ fn group(workers: RangeInclusive<u32>, jobs: Range<Duration>, random: &mut Rando
     Scenario {
         workers: random.random_range(workers),
         longest_job: time(jobs, random),
+        standby: None,
         rollout: None,
         events: Vec::new(),
     }
@@ -198,7 +207,8 @@ fn rollout(surge: u32, random: &mut Random) -> Rollout {
     Rollout { surge, overlap: overlap(random), startup: time(seconds(1)..seconds(4), random) }
 }
 
-/// Returns a time from a new worker's start to the old one's SIGTERM. A standby waits for 7.5 s.
+/// Returns a time from a new worker's start to the old one's SIGTERM, within the default standby
+/// period of 7.5 s.
 fn overlap(random: &mut Random) -> Duration {
     time(ZERO..seconds(7), random)
 }

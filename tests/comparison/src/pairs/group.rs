@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use n_and_i::Config;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep};
@@ -20,6 +21,7 @@ pub(super) struct Group {
     store: Store,
     /// The quality of a new worker's link.
     links: Quality,
+    config: Config,
     longest_job: Duration,
     /// The workers that have got no signal. The front one is the next to go.
     staying: VecDeque<Worker>,
@@ -33,10 +35,16 @@ pub(super) struct Group {
 
 impl Group {
     /// Starts the workers at scattered times, and waits until they have settled.
-    pub(super) async fn settled(workers: u32, longest_job: Duration, seeds: Random) -> Self {
+    pub(super) async fn settled(
+        workers: u32,
+        config: Config,
+        longest_job: Duration,
+        seeds: Random,
+    ) -> Self {
         let mut group = Self {
             store: Store::new(),
             links: Quality::Healthy,
+            config,
             longest_job,
             staying: VecDeque::new(),
             departed: Vec::new(),
@@ -58,7 +66,7 @@ impl Group {
 
     pub(super) fn apply(&mut self, event: Event) {
         match event {
-            Event::Start(count) => (0..count).for_each(|_| self.start_worker()),
+            Event::Start => self.start_worker(),
             Event::Stop(count) => (0..count).for_each(|_| self.depart().stop()),
             Event::Crash(count) => (0..count).for_each(|_| self.depart().kill()),
             Event::Kill => self.departed.last_mut().expect("a worker was stopped").kill(),
@@ -93,7 +101,8 @@ impl Group {
         let link = Link::new(self.store.clone(), Random::from_rng(&mut self.seeds));
         link.set_quality(self.links);
         let host = Host::new(&mut self.seeds);
-        let worker = Worker::start(host, link, self.longest_job, Arc::clone(&self.ledger));
+        let ledger = Arc::clone(&self.ledger);
+        let worker = Worker::start(host, link, self.config.clone(), self.longest_job, ledger);
         self.staying.push_back(worker);
     }
 

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::ledger::Ledger;
 use crate::network::Link;
-use crate::virtual_time::{Host, INTERVAL};
+use crate::virtual_time::Host;
 
 /// How many jobs a worker runs at a time. Each lane runs jobs of one length back to back: a
 /// quarter of the longest job, half of it, and so on. So in a drain, the lanes with short jobs idle
@@ -29,11 +29,11 @@ impl Worker {
     pub(super) fn start(
         host: Host,
         link: Link,
+        config: Config,
         longest_job: Duration,
         ledger: Arc<Mutex<Ledger>>,
     ) -> Self {
         let id = host.simulated_id().expect("a host has an id");
-        let config = Config::new("group", INTERVAL).expect("the settings are valid");
         let (peers, driver) = n_and_i::discover(link.clone(), host, config);
         let handle = peers.handle();
         let jobs = Jobs { worker: id, origin: Instant::now(), longest: longest_job, ledger };
