@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
-use n_and_i::WorkerState;
+use n_and_i::{JobOptions, WorkerState};
 use n_and_i_test_support::Server;
 use n_and_i_test_support::paused::{join, pairs, pass};
 use tokio::time::Instant;
@@ -102,5 +102,41 @@ async fn an_outage_fails_a_probe_that_omits_either_part_of_the_advice() {
     ] {
         let failures = failed_probes(probe, Trouble::RedisHangs).await;
         assert!(failures.iter().any(|&second| second > 60), "{failures:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn run_jobs_keeps_starting_loads_or_jobs_without_tasks_and_if_either_hangs() {
+    // The two timeouts, the period, an interval and the backoff.
+    let max_age = Duration::from_secs(30 + 5 + 1 + 5 + 60);
+    for (tasks, load_hangs) in [(0, false), (1_000, false), (0, true)] {
+        let config = pairs("probes");
+        let options = JobOptions::new(8, Duration::from_secs(5)).unwrap();
+        let options = options.with_guaranteed_time(&config).unwrap();
+        let peers = join(Server::new().link(), config).with_graceful_shutdown(pass(600.0));
+        let progress = Cell::new(Instant::now());
+        let longest_age = Cell::new(Duration::ZERO);
+        let record_progress = || {
+            let age = progress.replace(Instant::now()).elapsed();
+            longest_age.set(longest_age.get().max(age));
+        };
+        let load = async |_| {
+            record_progress();
+            if load_hangs {
+                pending::<()>().await;
+            }
+            Ok::<_, Infallible>((0..tasks).map(|key| (key, ())).collect())
+        };
+        let job = |_, ()| {
+            record_progress();
+            pending::<Result<(), Infallible>>()
+        };
+        let work = peers.run(async |lease| {
+            lease.run_jobs(&options, &load, &job).await;
+            Ok::<_, Infallible>(())
+        });
+        let Ok(()) = work.await;
+        record_progress();
+        assert!(longest_age.get() < max_age, "{longest_age:?} with {tasks} tasks");
     }
 }
