@@ -19,7 +19,7 @@
 //! whole lease later. Otherwise a replay of the request with which the worker joined could rebuild
 //! an equal record after an eviction.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use n_and_i_core::Instant;
@@ -51,8 +51,8 @@ pub(crate) struct Continuity {
     /// never come here.
     latest_break: Option<Instant>,
     /// The partitions that a live lease covered at the latest break, and which that break therefore
-    /// spared. Each has the time of the last break that did affect it.
-    carried: BTreeMap<i32, Instant>,
+    /// spared, in the lease's ascending order. Each has the time of the last break that did affect it.
+    carried: Vec<(i32, Instant)>,
 }
 
 /// Requests that may still be on their way.
@@ -75,7 +75,10 @@ impl Continuity {
     /// Returns the time of the partition's latest break, since which no other worker can have owned
     /// it. `None` if nothing is known yet.
     fn owned_since(&self, partition: i32) -> Option<Instant> {
-        self.carried.get(&partition).copied().or(self.latest_break)
+        match self.carried.binary_search_by_key(&partition, |&(carried, _)| carried) {
+            Ok(index) => Some(self.carried[index].1),
+            Err(_) => self.latest_break,
+        }
     }
 
     /// Handles the answer to request `number`, before the worker acts on it. `leased` are the
@@ -112,8 +115,8 @@ impl Continuity {
     /// Records that other workers may have owned any partition outside `leased` until now.
     pub(crate) fn record_break(&mut self, now: Instant, leased: &[i32]) {
         // A large rebalance releases its partitions in hundreds of requests, each of which is a
-        // break under the same lease. Rebuilding an equal map for each would take quadratic time.
-        if !self.carried.keys().eq(leased) {
+        // break under the same lease. Rebuilding an equal list for each would take quadratic time.
+        if !self.carried.iter().map(|(partition, _)| partition).eq(leased) {
             let carry = |&partition| Some((partition, self.owned_since(partition)?));
             self.carried = leased.iter().filter_map(carry).collect();
         }
