@@ -2,8 +2,7 @@
 //! functions share. Not a stable interface.
 //!
 //! A reply is one line of words, of which the first names its kind. The private parsers take the
-//! words after it, and return `None` if a word is missing or malformed. `docs/internals/layouts.md`
-//! specifies the replies.
+//! words after it, and return `None` if a word is missing or malformed.
 
 use std::time::Duration;
 
