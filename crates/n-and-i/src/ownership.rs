@@ -6,6 +6,7 @@ mod continuity;
 mod drain;
 mod kept;
 mod lease;
+mod legacy;
 mod lent;
 mod partition;
 mod pause;

@@ -1,15 +1,12 @@
-//! The tasks that a lease covers.
-//!
-//! With pairs, these follow from `(i, n)`. With partitions, they come from the lease table, or are
-//! computed from the pair in the legacy protocol.
+//! The tasks that a lease covers, which follow from a pair or from a list of partitions.
 
 use std::fmt;
 
 use n_and_i_core::partitions::PartitionSet;
 use n_and_i_core::{Pair, Share};
 
+use super::legacy;
 use super::reason::Reason;
-use crate::legacy::partitions_of;
 
 /// A placeholder in [`Tasks::pair`] for a grant from a lease table, which has no pair.
 const NO_PAIR: Pair = Pair::new(0, 1).expect("0 is less than 1");
@@ -29,36 +26,14 @@ pub(crate) struct Tasks {
 }
 
 impl Tasks {
-    /// Returns the tasks of a share, or why it has none. `partitions` is the group's partition
-    /// count in the legacy protocol, and `None` with pairs.
-    ///
-    /// While the group's size changes, a share consists of two different pairs. A worker that
-    /// shares by pairs then owns nothing, and a legacy worker owns the partitions that both pairs
-    /// give it.
+    /// Returns the tasks of a share, or why it has none. While the group's size changes, a share
+    /// consists of two different pairs, and a worker with pairs owns nothing.
     pub(crate) fn from_share(share: Share, partitions: Option<i32>) -> Result<Self, Reason> {
-        let Some(count) = partitions else {
-            let pair = share.pair().ok_or(Reason::Rebalancing)?;
-            return Ok(Self {
-                pair,
-                partitions: None,
-                partition_count: 0,
-                from_lease_table: false,
-            });
-        };
-        let owned = partitions_of(share, count);
-        match share.pair() {
-            Some(_) if owned.is_empty() => Err(Reason::NoPartition),
-            None if owned.is_empty() => Err(Reason::Rebalancing),
-            _ => {
-                let pair = share.pairs()[0];
-                Ok(Self {
-                    pair,
-                    partitions: Some(owned),
-                    partition_count: count,
-                    from_lease_table: false,
-                })
-            }
+        if let Some(count) = partitions {
+            return legacy::tasks(share, count);
         }
+        let pair = share.pair().ok_or(Reason::Rebalancing)?;
+        Ok(Self { pair, partitions: None, partition_count: 0, from_lease_table: false })
     }
 
     /// Returns the tasks of a grant from a lease table.
@@ -135,6 +110,7 @@ impl fmt::Display for Tasks {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::legacy::partitions_of;
 
     #[test]
     fn a_rebalancing_worker_owns_only_tasks_in_both_its_old_and_new_assignment() {

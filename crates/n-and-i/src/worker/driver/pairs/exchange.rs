@@ -4,6 +4,7 @@ use n_and_i_core::{HandOff, HandOffReply, ServerTime};
 
 use crate::config::Group;
 use crate::registry::{Registered, RegistrationError, Registry, Sender};
+use crate::worker::driver::legacy;
 
 /// A request that the pairs state machine has emitted and the driver has not sent yet. The registry
 /// must refuse a registration that arrives after `not_after`.
@@ -38,17 +39,10 @@ pub(super) fn send<R: Registry>(
 ) -> impl Future<Output = Answer> + Send {
     async move {
         match pending {
-            // A partitioned group gets here only on a registry that does not support the partitions
-            // protocol. It then needs the legacy protocol, which the registry offers if it
-            // `keeps_places`: if each worker keeps its index from interval to interval.
-            PendingRequest::Register { .. }
-                if group.partitions().is_some() && !registry.keeps_places() =>
-            {
-                let reason =
-                    format!("the registry {:?} does not serve partitions", registry.kind());
-                Answer::Registration(Err(RegistrationError::Configuration(reason.into())))
-            }
             PendingRequest::Register { not_after } => {
+                if let Err(error) = legacy::check_support(registry, group) {
+                    return pending.fail(error);
+                }
                 // In a block, so that the future does not keep a copy of the request while it
                 // waits.
                 let answer = {
