@@ -1,0 +1,126 @@
+//! The driver's part in a hand-off. A standby polls the registry for a place. A leaving worker
+//! waits for its jobs, and then releases its place.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use n_and_i_core::{AttemptId, Failure, HandOffReply, Instant, Left, News, WorkerId};
+
+use super::{Driver, Parts};
+use crate::ownership::Lease;
+use crate::registry::{RegistrationError, Registry};
+use crate::runtime::Runtime;
+use crate::telemetry::events::HandOffRole;
+
+impl Driver<'_> {
+    pub(super) fn handle_hand_off(
+        &mut self,
+        now: Instant,
+        attempt: AttemptId,
+        reply: HandOffReply,
+    ) {
+        let Ok(predecessor) = self.machine.handle_hand_off(now, attempt, reply) else { return };
+        self.reports.poll_answered(self.publisher);
+        // A standby does not register, so this reply must make it pass its readiness probe, or a
+        // rolling update would wait for it for ever. The exception is a reply without `counts` of
+        // registrations, which means that there is no established group. The registry has then
+        // written nothing, so it is too early to tell whether it accepts this worker's writes.
+        if !matches!(reply.news, News::NoPlace { counts: None, .. }) {
+            self.publisher.hub.set_ready();
+        }
+        match predecessor {
+            Some(predecessor) => self.take_over(predecessor),
+            // A worker that got no place is a standby, unless the machine has given up waiting and
+            // queued a registration.
+            None if self.asks_for_place && self.machine.in_flight().is_none() => {
+                self.reports.log_standby_once(self.publisher);
+            }
+            None if self.asks_for_place => self.reports.log_end_of_standby(self.publisher, now),
+            None => {}
+        }
+    }
+
+    /// Continues under the id of the worker whose place this one has taken.
+    fn take_over(&mut self, predecessor: WorkerId) {
+        self.identity.inherit(predecessor);
+        self.reports.forget_delays();
+        self.publisher.hand_off(HandOffRole::TookOver);
+    }
+
+    pub(super) fn handle_failed_hand_off(
+        &mut self,
+        now: Instant,
+        attempt: AttemptId,
+        error: RegistrationError,
+    ) {
+        if matches!(error, RegistrationError::Configuration(_)) {
+            self.publisher.reporter().hand_off_failed(&error);
+        }
+        // The machine reports a failed hand-off only if the running group has another interval or
+        // partition count. For any other failure, there is no cause to keep.
+        match self.classify(&error) {
+            Failure::Mismatch { .. } => self.handle_failure(now, attempt, error),
+            // The client's own timeout, or a lost connection. The worker may go on polling, so no
+            // registration would show the outage.
+            failure @ (Failure::Unknown | Failure::Repeatable) if self.asks_for_place => {
+                if self.machine.handle_failure(now, attempt, failure).is_ok() {
+                    self.report_unanswered_poll(now, error);
+                }
+            }
+            failure => _ = self.machine.handle_failure(now, attempt, failure),
+        }
+    }
+
+    /// Reports a poll that the machine has just given up, with the delay until its next request.
+    pub(super) fn report_unanswered_poll(&mut self, now: Instant, error: RegistrationError) {
+        let delay = match (self.machine.in_flight(), self.machine.poll_timeout()) {
+            (None, Some(due)) => due.saturating_duration_since(now),
+            _ => Duration::ZERO,
+        };
+        self.reports.poll_unanswered(self.publisher, error, delay);
+    }
+}
+
+/// A leaving worker's wait for the consumer's jobs.
+pub(super) struct Drain {
+    /// The lease under which the jobs began, or `None` if the consumer was idle.
+    pub(super) ended: Option<Lease<()>>,
+}
+
+impl Drain {
+    /// Returns until when the jobs may run. Without a lease, that time is in the past.
+    pub(super) fn deadline(&self) -> Instant {
+        self.ended.as_ref().map_or(Instant::ORIGIN, |lease| lease.drain_window().deadline())
+    }
+
+    pub(super) fn set_deadline(&self, deadline: Instant) {
+        if let Some(lease) = &self.ended {
+            lease.drain_deadline().set(deadline);
+        }
+    }
+}
+
+/// Leaves the worker's place in the registry for a successor. This is best effort, so a forced stop
+/// cancels it, and so does a short timeout: the gap.
+pub(super) async fn release<R: Registry, T: Runtime>(
+    parts: &mut Parts<R, T>,
+    id: WorkerId,
+    left: Left,
+) {
+    let hub = Arc::clone(&parts.publisher.hub);
+    let mut request = pin!(parts.registry.release(&hub.group, id, left));
+    let mut timeout = pin!(parts.runtime.sleep(hub.group.timing().gap_length()));
+    let ended = parts.publisher.wait(|publisher, cx| {
+        if request.as_mut().poll(cx).is_ready() {
+            publisher.hand_off(HandOffRole::HandedOver);
+            return Poll::Ready(());
+        }
+        if timeout.as_mut().poll(cx).is_ready() {
+            return Poll::Ready(());
+        }
+        publisher.poll_forced_stop(cx)
+    });
+    ended.await;
+}
