@@ -20,7 +20,7 @@ pub(crate) use continuity::Continuity;
 pub use drain::DrainWindow;
 pub(crate) use kept::Claim;
 pub use lease::Lease;
-pub(crate) use lease::{Ended, LeaseGrant, UntypedLease};
+pub(crate) use lease::{LeaseGrant, UntypedLease};
 pub(crate) use lent::Lent;
 pub use partition::{Partition, Supervisor};
 pub(crate) use partition::{Running, SharedLife};
