@@ -2,10 +2,11 @@
 //! driver, only a legacy group has partitions.
 
 use futures_core::future::BoxFuture;
-use n_and_i_core::placement::{ByCount, Diagnostic};
+use n_and_i_core::placement::ByCount;
 
 use super::{Parts, pairs};
 use crate::config::{Group, Profile};
+use crate::log_target::TARGET;
 use crate::registry::{LookupError, RegistrationError, Registry};
 use crate::runtime::Runtime;
 
@@ -19,7 +20,9 @@ pub(super) fn drive<R: Registry, T: Runtime>(
     Box::pin(async move {
         parts.publisher.start(&parts.registry);
         if profile.asks_for_balancing() {
-            parts.publisher.reporter().placement(&Diagnostic::SharesByCount(ByCount::NoView));
+            let group = parts.publisher.hub.group.name();
+            let why = ByCount::NoView;
+            tracing::warn!(target: TARGET, group, reason = why.as_str(), %why, "shares by count");
         }
         pairs::run(&mut parts, profile.announces_stop_with_pairs()).await;
     })

@@ -7,11 +7,12 @@
 
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::worker::{Diagnostic, DrainStep, Purpose};
-use n_and_i_core::placement;
+use n_and_i_core::placement::{self, ByCount};
 
 use super::io::ViewError;
 use crate::config::Profile;
-use crate::telemetry::events::Reporter;
+use crate::log_target::TARGET;
+use crate::telemetry::events::printable;
 use crate::telemetry::metrics::{self, PlacementMeter};
 use crate::worker::hub::Hub;
 
@@ -33,7 +34,8 @@ impl<'a> Reporting<'a> {
         if let Some(address) = profile.address.as_deref()
             && placement::is_wildcard_address(address)
         {
-            Reporter(&hub.group).address_is_wildcard(address);
+            let group = hub.group.name();
+            tracing::warn!(target: TARGET, group, address, "address is a wildcard");
         }
         let meter =
             if profile.balancing.is_some() { Some(PlacementMeter::new(&hub.group)) } else { None };
@@ -89,46 +91,112 @@ impl<'a> Reporting<'a> {
 
     /// Logs a diagnostic of the core. If it is about a failed view request, `error` has the cause.
     pub(super) fn log(&mut self, diagnostic: &Diagnostic, error: &mut ViewError) {
-        let reporter = Reporter(&self.hub.group);
+        let group = self.hub.group.name();
+        let worker = self.hub.group.worker_name();
+        let log_drain = |step| tracing::info!(target: TARGET, group, worker, step, "worker drain");
         match *diagnostic {
             Diagnostic::Placement(ref diagnostic) => self.log_placement(diagnostic),
-            Diagnostic::Drain(DrainStep::Started) => reporter.drain("started"),
-            Diagnostic::Drain(DrainStep::Completed) => reporter.drain("completed"),
-            Diagnostic::Drain(DrainStep::Resumed) => reporter.drain("resumed"),
-            Diagnostic::Drain(DrainStep::Cancelled) => reporter.drain_cancelled(),
-            Diagnostic::DrainTimedOut { ref partitions } => reporter.drain_timed_out(partitions),
-            Diagnostic::MovesPostponed { partitions } => reporter.moves_postponed(partitions),
-            Diagnostic::NoRoom { partitions } => {
-                self.without_room = partitions;
-                metrics::without_room(&self.hub.group, partitions);
-                reporter.no_room(partitions, self.profile.max_partitions.map(u32::from));
+            Diagnostic::Drain(DrainStep::Started) => log_drain("started"),
+            Diagnostic::Drain(DrainStep::Completed) => log_drain("completed"),
+            Diagnostic::Drain(DrainStep::Resumed) => log_drain("resumed"),
+            Diagnostic::Drain(DrainStep::Cancelled) => {
+                tracing::warn!(target: TARGET, group, "drain of the last worker cancelled");
             }
+            // Only `info`, because `run` and `run_each` warn of the work that they cancel. But if
+            // the user never dropped a `Permit`, this is the only trace of why a move was late.
+            Diagnostic::DrainTimedOut { ref partitions } => {
+                tracing::info!(target: TARGET, group, %partitions, "drain timed out");
+            }
+            Diagnostic::MovesPostponed { partitions: 0 } => {
+                tracing::info!(target: TARGET, group, "rebalance no longer waits");
+            }
+            // Only `info`, because each failed save has its own warning.
+            Diagnostic::MovesPostponed { partitions } => {
+                tracing::info!(target: TARGET, group, partitions, "rebalance waits for saves");
+            }
+            Diagnostic::NoRoom { partitions } => self.report_room(partitions),
             // Log only attempts 1, 2, 4, 8 and so on, so that an outage does not flood the log.
             // Failed lookups are logged in `io`.
             Diagnostic::ViewFailed { number, purpose, attempt } if attempt.is_power_of_two() => {
                 if purpose == Purpose::Address {
-                    reporter.address_not_published(&error.take(number), attempt);
+                    let error = printable(&error.take(number));
+                    tracing::warn!(target: TARGET, group, %error, attempt, "address not published");
                 } else if purpose == Purpose::Placement && self.profile.asks_for_balancing() {
-                    reporter.placement_failed(&error.take(number), attempt);
+                    let error = printable(&error.take(number));
+                    tracing::warn!(
+                        target: TARGET,
+                        group,
+                        %error,
+                        attempt,
+                        "placement request failed"
+                    );
                 }
             }
             _ => {}
         }
     }
 
+    /// Reports how many partitions stay unowned because the workers are at their limits.
+    fn report_room(&mut self, partitions: u32) {
+        self.without_room = partitions;
+        metrics::without_room(&self.hub.group, partitions);
+        let group = self.hub.group.name();
+        let max = self.profile.max_partitions.map(u32::from);
+        if partitions > 0 {
+            tracing::warn!(target: TARGET, group, partitions, max, "no room for partitions");
+        } else {
+            tracing::info!(target: TARGET, group, max, "no longer short of room");
+        }
+    }
+
     /// Logs a diagnostic about load balancing, and counts the partitions that it assigns here.
     fn log_placement(&self, diagnostic: &placement::Diagnostic) {
-        if let (placement::Diagnostic::Assigned { partitions, cause }, Some(meter)) =
-            (diagnostic, &self.meter)
-        {
-            meter.assigned(partitions, *cause);
-        }
-        // `SharesByCount` warns that the group cannot balance by load. A singleton has load
-        // balancing on by default, and a user who never asked for it needs no such warning.
-        if self.profile.asks_for_balancing()
-            || !matches!(diagnostic, placement::Diagnostic::SharesByCount(_))
-        {
-            Reporter(&self.hub.group).placement(diagnostic);
+        use placement::Diagnostic as Placed;
+        let group = self.hub.group.name();
+        let worker = self.hub.group.worker_name();
+        match diagnostic {
+            Placed::FollowsPlan => tracing::info!(target: TARGET, group, "shares by load"),
+            // A singleton has load balancing on by default, and a user who never asked for it need
+            // not hear that the group cannot balance.
+            Placed::SharesByCount(why) if self.profile.asks_for_balancing() => {
+                let reason = why.as_str();
+                // Warn if the cause lasts: the registry cannot store plans, or the group is too
+                // large. The other causes usually pass, for example when a rolling update ends.
+                if matches!(why, ByCount::NoView | ByCount::TooLarge) {
+                    tracing::warn!(target: TARGET, group, reason, %why, "shares by count");
+                } else {
+                    tracing::info!(target: TARGET, group, reason, %why, "shares by count");
+                }
+            }
+            Placed::Assigned { partitions, cause } => {
+                if let Some(meter) = &self.meter {
+                    meter.assigned(partitions, *cause);
+                }
+                tracing::info!(
+                    target: TARGET,
+                    group,
+                    worker,
+                    %partitions,
+                    reason = cause.as_str(),
+                    "partitions move here"
+                );
+            }
+            Placed::TooHot { partitions } => {
+                tracing::warn!(target: TARGET, group, %partitions, "partitions are too hot");
+            }
+            Placed::SlowedDown => {
+                tracing::warn!(target: TARGET, group, worker, "worker has slowed down");
+            }
+            Placed::NoLongerSlow => {
+                tracing::info!(target: TARGET, group, worker, "worker is no longer slow");
+            }
+            Placed::Planned { moves } => {
+                tracing::debug!(target: TARGET, group, moves, "plan stored");
+            }
+            Placed::ReplacedDamagedPlan => {
+                tracing::warn!(target: TARGET, group, "damaged plan replaced");
+            }
+            _ => {}
         }
     }
 }
