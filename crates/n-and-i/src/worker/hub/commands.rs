@@ -13,6 +13,11 @@ use n_and_i_core::partitions::worker::DrainError;
 use super::Hub;
 
 impl Hub {
+    /// Runs `access` on the core's worker, if the group has a lease table.
+    pub(crate) fn with_worker<T>(&self, access: impl FnOnce(&mut Worker) -> T) -> Option<T> {
+        self.lock().worker.as_deref_mut().map(access)
+    }
+
     /// Puts the real worker in place of the gateway that has stood in for it, and passes on the
     /// lookup or drain that was asked for meanwhile.
     pub(crate) fn start(&self, mut worker: Worker, now: Instant) {
