@@ -16,10 +16,19 @@ async fn send_in_order<F: Future<Output = Result<(), BoxError>>>(
     publish: impl Fn(String) -> F,
 ) -> Result<(), BoxError> {
     let began = Instant::now();
+    let mut has_sent = false;
     while lease.is_live() && began.elapsed() < Duration::from_secs(1) {
         let row = sqlx::query_as(OLDEST).bind(customer).fetch_optional(db).await?;
         let Some((id, payload)): Option<(i64, String)> = row else { break };
-        publish(payload).await?;
+        match publish(payload).await {
+            Ok(()) => has_sent = true,
+            // Only a success resets the backoff, and under a rate limit every job ends in an error.
+            Err(error) if has_sent => {
+                eprintln!("the next job retries row {id}: {error}");
+                break;
+            }
+            Err(error) => return Err(error),
+        }
         sqlx::query("UPDATE outbox SET sent = true WHERE id = $1").bind(id).execute(db).await?;
     }
     Ok(())
