@@ -13,6 +13,7 @@ use crate::ownership::Lease;
 use crate::registry::{RegistrationError, Registry};
 use crate::runtime::Runtime;
 use crate::telemetry::events::HandOffRole;
+use crate::worker::driver::publisher::WaitNotice;
 
 impl Driver<'_> {
     pub(super) fn handle_hand_off(
@@ -47,6 +48,8 @@ impl Driver<'_> {
         self.identity.inherit(predecessor);
         self.reports.forget_delays();
         self.publisher.hand_off(HandOffRole::TookOver);
+        // The place comes without a lease if its worker had left before this one started.
+        self.publisher.update_wait_notice(WaitNotice::Due);
     }
 
     pub(super) fn handle_failed_hand_off(
