@@ -8,9 +8,7 @@
 
 mod virtual_time;
 
-use std::process::Command;
-
-use n_and_i_test_support::{Process, RedisServer, eventually};
+use n_and_i_test_support::{Process, RedisServer, command_for, eventually};
 use rustix::process::Signal;
 
 include!("tutorial/program.rs");
@@ -35,11 +33,13 @@ fn the_page_has_the_tested_program_and_promises() {
 #[test]
 #[ignore = "long run in real time"]
 fn two_processes_split_the_feeds_and_a_third_replaces_one() {
+    let mut command = command_for(|| main().unwrap());
     let server = RedisServer::start();
-    let (mut replaced, kept) = (start(&server), start(&server));
+    let mut start = || Process::start(command.env("REDIS_URL", server.url()));
+    let (mut replaced, kept) = (start(), start());
     await_split([&replaced, &kept]);
 
-    let successor = start(&server);
+    let successor = start();
     eventually("the third worker is a standby", || {
         // A stall of seconds makes an old worker miss an interval. A new one then joins at once.
         let has_stalled = [&replaced, &kept].iter().any(|old| old.says("lease expired"));
@@ -52,21 +52,6 @@ fn two_processes_split_the_feeds_and_a_third_replaces_one() {
     for mut worker in [successor, kept] {
         worker.signal(Signal::INT);
         assert!(worker.end().success(), "Ctrl-C stops each remaining worker gracefully");
-    }
-}
-
-/// Starts the page's program in a process of its own.
-fn start(server: &RedisServer) -> Process {
-    let mut command = Command::new(env::current_exe().unwrap());
-    command.args(["--exact", "tutorial::child_process", "--ignored", "--nocapture"]);
-    Process::start(command.env("IS_TUTORIAL_WORKER", "1").env("REDIS_URL", server.url()))
-}
-
-#[test]
-#[ignore = "the program that another test starts"]
-fn child_process() {
-    if env::var_os("IS_TUTORIAL_WORKER").is_some() {
-        main().unwrap();
     }
 }
 
