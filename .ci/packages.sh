@@ -1,8 +1,11 @@
 #!/usr/bin/env bash
 # Finds and installs the system's packages. tests/run and .ci/run source this file.
 
+# Debian installs PgBouncer and MariaDB outside the PATH of ordinary users.
+export PATH=$PATH:/usr/sbin
+
 has_postgres() {
-    [ -n "${POSTGRES_BIN:-}" ] || compgen -G '/usr/lib/postgresql/*/bin/initdb' || command -v initdb
+    [ -n "${POSTGRES_BIN:-}" ] || compgen -G '/usr/lib/postgresql/*/bin/postgres' || command -v postgres
 }
 
 # install_with_apt PACKAGE...
