@@ -1,5 +1,4 @@
-//! The programs that were new in `0995fd44` work with the current code. Its own build is tested in
-//! `mixed_pairs.rs`, `balancing.rs` and `v0_1_1/rolling_update.rs`.
+//! The programs that were new in `0995fd44` work with the current code.
 
 use std::process::Command;
 
@@ -8,7 +7,7 @@ use n_and_i_test_support::{Process, RedisServer, TestDatabase, eventually};
 use crate::v0_1_2::shut_down;
 
 /// The table of that release's guide, with one mail.
-const TABLE: &str = "CREATE TABLE mail (
+pub(crate) const TABLE: &str = "CREATE TABLE mail (
         id bigserial PRIMARY KEY,
         recipient text NOT NULL,
         tried timestamptz,
@@ -24,7 +23,7 @@ fn program(name: &str) -> Command {
 }
 
 /// Runs a program alone in its group until it prints `line`, and then stops it gracefully.
-fn run_until(command: &mut Command, line: &str) {
+pub(crate) fn run_until(command: &mut Command, line: &str) {
     let server = RedisServer::start();
     let directory = tempfile::tempdir().unwrap();
     let mut worker = Process::start(command.env("REDIS_URL", server.url()).current_dir(&directory));
