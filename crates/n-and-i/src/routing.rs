@@ -10,5 +10,5 @@ mod reachability;
 mod requests;
 
 pub use gateway::{Gateway, gateway};
-pub use owner::{Owner, Permit};
+pub use owner::Owner;
 pub use requests::Requests;

@@ -14,6 +14,7 @@ mod hub;
 mod id;
 mod mailbox;
 mod peers;
+mod permit;
 mod status;
 
 pub use driver::discover;
@@ -22,4 +23,5 @@ pub use handle::{DrainError, Handle};
 pub(crate) use hub::{Hub, User};
 pub use id::random_worker_id;
 pub use peers::Peers;
+pub use permit::Permit;
 pub use status::{Status, WorkerState};

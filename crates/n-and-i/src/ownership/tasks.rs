@@ -48,8 +48,13 @@ impl Tasks {
         if self.partitions.is_none() {
             return id % i128::from(self.pair.n()) == i128::from(self.pair.i());
         }
-        let partition = id % i128::from(self.partition_count.max(1));
-        i32::try_from(partition).is_ok_and(|partition| self.contains_partition(partition))
+        self.partition_of(id).is_some()
+    }
+
+    /// Returns the partition of this task id, if it is covered.
+    pub(crate) fn partition_of(&self, id: i128) -> Option<i32> {
+        let partition = i32::try_from(id % i128::from(self.partition_count.max(1))).ok()?;
+        self.contains_partition(partition).then_some(partition)
     }
 
     pub(crate) fn contains_partition(&self, partition: i32) -> bool {

@@ -2,7 +2,7 @@
 //!
 //! When a shared dependency is down, every task fails again and again, and a line for each failure
 //! would flood the log. So a worker logs a limited number per minute, and then says how many it has
-//! left out. `task failed` and `task dropped` each have their own limit, so that a flood of
+//! left out. Failures and cancellations each have their own limit, so that a flood of
 //! failures does not hide a dropped task.
 
 use std::convert::Infallible;
@@ -15,9 +15,10 @@ use std::time::Duration;
 
 use n_and_i_core::Instant;
 
+use super::outcome::log_dropped;
 use crate::log_target::TARGET;
 use crate::telemetry::plain::{PlainKey, optional_duration};
-use crate::worker::Hub;
+use crate::worker::{Hub, Permit};
 
 /// The most warnings of one kind in a window. With its backoff, a task fails at most six times in a
 /// minute, so a worker with 150 tasks logs every failure.
@@ -81,6 +82,16 @@ impl TaskWarnings {
         }
         let group = self.hub.group.name();
         tracing::warn!(target: TARGET, group, partition, key = %PlainKey(key), "task dropped");
+    }
+
+    /// Logs or counts a job that was cancelled when its permit expired.
+    pub(super) fn job_dropped(&self, permit: &Permit, key: &impl Debug) {
+        let now = self.hub.time.now();
+        if !self.lock().dropped.admit(now) {
+            return;
+        }
+        let owned = format!("key {} in partition {}", PlainKey(key), permit.partition());
+        log_dropped(&self.hub, owned, permit.token());
     }
 
     /// Logs the summaries. They follow a timer, and not the next warning, which may never come.

@@ -8,10 +8,11 @@ use std::pin::pin;
 use std::sync::{Mutex, PoisonError, mpsc};
 use std::task::{Context, Poll, Waker};
 use std::thread;
+use std::time::Duration;
 
 use event_listener::Event;
 use futures_lite::future::{block_on, or};
-use n_and_i::{Config, Lease, MemoryRegistry, Peers, Reason, Registry, boot_time};
+use n_and_i::{Config, JobOptions, Lease, MemoryRegistry, Peers, Reason, Registry, boot_time};
 
 use crate::manual::Time;
 use crate::{Fault, Members, Server, changing_tasks, eventually, quick_pairs, unique_name};
@@ -39,6 +40,7 @@ macro_rules! any_runtime {
             the_consumer_may_live_on_any_thread
             a_singleton_is_handed_over
             tasks_follow_their_source
+            a_spawned_loop_of_jobs_waits_for_a_permit_on_another_thread
         );
     };
     ($runtime:ty: $($test:ident)+) => {
@@ -181,4 +183,25 @@ pub fn a_singleton_is_handed_over<T: AnyRuntime>() {
         |config| T::discover(registry.clone(), config),
         T::spawn,
     );
+}
+
+pub fn a_spawned_loop_of_jobs_waits_for_a_permit_on_another_thread<T: AnyRuntime>() {
+    let config = config().with_partitions(3).expect("a valid count");
+    let config = config.with_time_to_finish(Duration::from_millis(200));
+    let peers = T::discover(MemoryRegistry::new(), config);
+    let handle = peers.handle();
+    let (sender, permits) = mpsc::channel();
+    T::spawn(async move {
+        let options = JobOptions::new(1, Duration::MAX).expect("valid options");
+        let load = async |_, _| Ok::<_, Infallible>(vec![(5, ())]);
+        peers.run_jobs(&options, load, async |_, (), permit| sender.send(permit)).await;
+    });
+    let permit = permits.recv().expect("a job starts");
+    assert_eq!(permit.partition(), 2);
+
+    handle.stop();
+    // The channel closes when the loop has returned.
+    while permits.recv().is_ok() {}
+    assert!(!permit.may_finish());
+    block_on(permit.expired());
 }

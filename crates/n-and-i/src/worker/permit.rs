@@ -1,0 +1,153 @@
+//! The right of one request or job to work on a partition.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::{fmt, mem};
+
+use event_listener::Event;
+use n_and_i_core::Instant;
+use n_and_i_core::partitions::worker::Hold;
+
+use super::hub::Hub;
+use crate::ownership::UntypedLease;
+use crate::reports::Load;
+use crate::runtime::first_of;
+
+/// The right to serve one request or to run one job for a key. While you hold it, a rebalance or a
+/// graceful shutdown waits for you.
+///
+/// A permit expires when the worker cannot renew its lease, and at the latest one [drain
+/// timeout](crate::Config::with_time_to_finish) after its partition is revoked.
+///
+/// - **A request** gets its permit from [`owner_of`](crate::Handle::owner_of), and must hold it to
+///   the end. The library cannot cancel your handler, so check [`may_finish`](Permit::may_finish) or
+///   pass the [token](Permit::token) on.
+/// - **A job** of [`run_jobs`](crate::Peers::run_jobs) keeps its partition even if it drops its
+///   permit, and is cancelled at the expiry. Work that it starts on another thread is not. Move the
+///   permit to that work, which must then follow the rule for requests.
+///
+/// It excludes other workers, but not other requests or tasks of this worker. **It is not
+/// synchronized with the partition's task** in [`run_each`](crate::Peers::run_each), which may not
+/// have loaded its state yet, or may already have saved it. For state in memory, use
+/// [`KeyedState`](crate::KeyedState) or [`Shards`](crate::Shards).
+#[must_use = "the partition may move as soon as the permit is dropped"]
+#[doc(alias = "guard")]
+pub struct Permit {
+    hub: Arc<Hub>,
+    partition: i32,
+    token: i64,
+    basis: Basis,
+}
+
+/// What keeps other workers from a permit's partition, and so determines its deadline.
+enum Basis {
+    Hold(Hold),
+    /// The legacy protocol has no holds, so a job there has only its lease's drain window.
+    LegacyLease(UntypedLease),
+    /// The destructor has taken the basis out.
+    Dropped,
+}
+
+impl Permit {
+    /// Returns a permit that ends the hold when it is dropped.
+    #[inline]
+    pub(crate) fn holding(hub: &Arc<Hub>, hold: Hold) -> Self {
+        let partition = hold.partition().into();
+        Self { hub: Arc::clone(hub), partition, token: hold.token(), basis: Basis::Hold(hold) }
+    }
+
+    /// Returns a permit for a job on one of the lease's partitions, unless the core no longer lets
+    /// work start there. The caller must check afterwards that the lease is live.
+    pub(crate) fn for_job(hub: &Arc<Hub>, lease: &UntypedLease, partition: i32) -> Option<Self> {
+        if lease.tasks().from_lease_table {
+            return Some(Self::holding(hub, hub.begin_job(partition)?));
+        }
+        let basis = Basis::LegacyLease(lease.clone());
+        Some(Self { hub: Arc::clone(hub), partition, token: lease.token(), basis })
+    }
+
+    /// Returns the key's partition.
+    pub fn partition(&self) -> i32 {
+        self.partition
+    }
+
+    /// Returns the fencing token, which never changes for this permit.
+    ///
+    /// A storage that checks tokens refuses a write once it has seen a greater token. A request
+    /// must not lock this worker's own work out in that way. So if the partition's task in
+    /// [`run_each`](crate::Peers::run_each) was running when the permit was issued, the permit has
+    /// [that task's token](crate::Partition::token). The same holds for the work of
+    /// [`run`](crate::Peers::run). Under [`run_jobs`](crate::Peers::run_jobs), all jobs and requests
+    /// of a partition have one token for as long as the worker keeps that partition.
+    ///
+    /// Otherwise, as when you call [`next`](crate::Peers::next) yourself, it has the lease's token,
+    /// which rises whenever the worker is granted any partition. A task that restarts takes the
+    /// lease's token too. So a later permit for the same key can have a greater token although the
+    /// key never moved. Use each permit's own token, and do not keep one for later requests.
+    #[doc(alias = "fencing_token")]
+    pub fn token(&self) -> i64 {
+        self.token
+    }
+
+    /// Adds to the load of the key's partition, like
+    /// [`Partition::record_load`](crate::Partition::record_load).
+    pub fn record_load(&self, load: impl Load) {
+        self.hub.loads.record(self.partition, load);
+    }
+
+    /// Returns whether the permit still excludes other workers. Check it immediately before a side
+    /// effect.
+    pub fn may_finish(&self) -> bool {
+        // Read the clock last. Reading the deadline may wait for the lock, and a time from before
+        // that wait could make an expired permit look valid.
+        let deadline = self.deadline();
+        self.hub.time.now() < deadline
+    }
+
+    /// Completes when the permit expires. To cancel a slow handler, put it first in a `biased`
+    /// `select!`, so that the handler is not polled after the expiry.
+    pub async fn expired(&self) {
+        loop {
+            // Listen before reading the deadline, so that no change of it is missed.
+            let shortened = self.shortened().listen();
+            let deadline = self.deadline();
+            if self.hub.time.now() >= deadline {
+                return;
+            }
+            first_of(pin!(shortened), pin!(self.hub.time.clone().sleep_until(deadline))).await;
+        }
+    }
+
+    /// Returns until when the permit excludes other workers.
+    fn deadline(&self) -> Instant {
+        match &self.basis {
+            Basis::Hold(hold) => {
+                self.hub.with_worker(|worker| worker.finish_by(hold)).unwrap_or(Instant::ORIGIN)
+            }
+            Basis::LegacyLease(lease) => lease.drain_window().deadline(),
+            Basis::Dropped => Instant::ORIGIN,
+        }
+    }
+
+    /// Returns the event that is notified when the deadline may have moved earlier.
+    fn shortened(&self) -> &Event {
+        match &self.basis {
+            Basis::LegacyLease(lease) => &lease.drain_deadline().shortened,
+            Basis::Hold(_) | Basis::Dropped => &self.hub.shortened,
+        }
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        if let Basis::Hold(hold) = mem::replace(&mut self.basis, Basis::Dropped) {
+            self.hub.end_hold(hold);
+        }
+    }
+}
+
+impl fmt::Debug for Permit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Permit").field("partition", &self.partition).finish_non_exhaustive()
+    }
+}
