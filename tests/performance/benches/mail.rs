@@ -2,8 +2,8 @@
 //!
 //! `cargo bench -p n-and-i-performance --bench mail` takes under a minute. Three workers run the real
 //! driver and `run_jobs` on an in-memory store, with the settings of `pairs-mail-sender`. Requests
-//! and queries take no time. Two mails arrive each second, which is a sixth of what the group can
-//! send.
+//! and queries take no time. Two mails arrive each second, which is a quarter of what the group can
+//! send. One in ten, chosen at random, nearly reaches the timeout.
 //!
 //! A mail's *delay* lasts from its arrival to the start of its last delivery. Each group yields its
 //! longest delay, and a cell has the median and the range of those. The groups differ in their
@@ -16,7 +16,7 @@ use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
-use n_and_i::{Config, Handle, JobOptions, Lease};
+use n_and_i::{Config, Handle, JobOptions, Partitions, Peers};
 use n_and_i_test_support::Server;
 use n_and_i_test_support::paused::{discover, pass, pick};
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
@@ -26,7 +26,9 @@ const JOB_LIMIT: usize = 8;
 const JOB_TIMEOUT: Duration = Duration::from_secs(10);
 const INTERVAL_OF_PAIRS: Duration = Duration::from_secs(20);
 const LIST_LENGTH: usize = 100;
-const DELIVERY_SECONDS: f64 = 2.0;
+const PARTITIONS: i32 = 251;
+/// Each delivery takes one of these times.
+const DELIVERY_SECONDS: [f64; 10] = [2.0, 2.0, 2.0, 2.0, 2.0, 2.0, 2.0, 2.0, 2.0, 9.5];
 
 const WORKERS: usize = 3;
 const SECONDS_BETWEEN_MAILS: f64 = 0.5;
@@ -39,8 +41,13 @@ const GROUPS_PER_CELL: usize = 201;
 #[derive(Clone, Copy)]
 enum Sharing {
     Pairs,
+    /// With `Lease::run_jobs`.
+    PartitionsByLease,
+    /// With `Peers::run_jobs`.
     Partitions,
 }
+
+const COLUMNS: [Sharing; 3] = [Sharing::Pairs, Sharing::Partitions, Sharing::PartitionsByLease];
 
 #[derive(Clone, Copy, PartialEq)]
 enum Event {
@@ -61,11 +68,9 @@ const ROWS: [(&str, Event); 5] = [
 
 fn main() {
     // Measure before printing, because the first worker prints the seed.
-    let rows = ROWS.map(|(title, event)| {
-        (title, [Sharing::Pairs, Sharing::Partitions].map(|sharing| cell(sharing, event)))
-    });
-    println!("| longest delay of a mail | pairs, with guaranteed time | partitions |");
-    println!("|---|---|---|");
+    let rows = ROWS.map(|(title, event)| (title, COLUMNS.map(|sharing| cell(sharing, event))));
+    println!("| longest delay of a mail | pairs | `peers.run_jobs` | `lease.run_jobs` |");
+    println!("|---|---|---|---|");
     for (title, cells) in rows {
         println!("| {title} | {} |", cells.join(" | "));
     }
@@ -118,7 +123,7 @@ async fn run_group(sharing: Sharing, event: Event) -> Duration {
     pass(SETTLING_SECONDS).await;
 
     arrivals.abort();
-    pass(INTERVAL_OF_PAIRS.as_secs_f64()).await;
+    pass((INTERVAL_OF_PAIRS + JOB_TIMEOUT).as_secs_f64()).await;
     assert!(table.unsent.borrow().is_empty(), "all mail is sent");
     assert!(table.repeats.take() == 0 || event == Event::Kill, "only a kill repeats mail");
     table.longest_delay.take()
@@ -133,47 +138,43 @@ async fn pass_up_to(duration: Duration) {
 struct Worker {
     handle: Handle,
     driver: JoinHandle<()>,
-    work: JoinHandle<Result<(), Infallible>>,
+    work: JoinHandle<()>,
 }
 
 impl Worker {
     fn start(sharing: Sharing, server: &Server, table: &Rc<Table>) -> Self {
         let options = JobOptions::new(JOB_LIMIT, JOB_TIMEOUT).expect("valid options");
         let table = Rc::clone(table);
+        let partitioned = Config::partitioned("mail", PARTITIONS).expect("a valid group");
         match sharing {
             Sharing::Pairs => {
                 let config = Config::new("mail", INTERVAL_OF_PAIRS).expect("a valid group");
                 let options = options.with_guaranteed_time(&config).expect("the timeout fits");
-                Self::start_with(config, options, server, table)
+                Self::start_with(config, server, |peers| run_on_each_lease(peers, options, table))
             }
-            Sharing::Partitions => {
-                let config = Config::partitioned("mail", 251).expect("a valid group");
-                Self::start_with(config, options, server, table)
-            }
+            Sharing::PartitionsByLease => Self::start_with(partitioned, server, |peers| {
+                run_on_each_lease(peers, options, table)
+            }),
+            Sharing::Partitions => Self::start_with(partitioned, server, |peers| {
+                run_across_leases(peers, options, table)
+            }),
         }
     }
 
-    fn start_with<S: 'static>(
+    fn start_with<S, F: Future<Output = ()> + 'static>(
         config: Config<S>,
-        options: JobOptions,
         server: &Server,
-        table: Rc<Table>,
+        run: impl FnOnce(Peers<S>) -> F,
     ) -> Self {
         let link = server.link();
         link.enable_hand_offs();
         let (peers, driver) = discover(link, config);
-        let handle = peers.handle();
-        let work = peers.run(async move |lease| {
-            let load = async |skipped: Vec<_>| Ok::<_, Infallible>(table.load(&lease, &skipped));
-            lease.run_jobs(&options, load, |id, ()| table.send(id)).await;
-            Ok(())
-        });
-        Self { handle, driver: spawn_local(driver), work: spawn_local(work) }
+        Self { handle: peers.handle(), driver: spawn_local(driver), work: spawn_local(run(peers)) }
     }
 
     async fn stop(self) {
         self.handle.shutdown();
-        let Ok(()) = self.work.await.expect("no worker panics");
+        self.work.await.expect("no worker panics");
     }
 
     fn kill(&self) {
@@ -182,9 +183,26 @@ impl Worker {
     }
 }
 
+async fn run_on_each_lease<S>(peers: Peers<S>, options: JobOptions, table: Rc<Table>) {
+    let work = peers.run(async |lease| {
+        let owns = |id| lease.owns(id);
+        let load = async |skipped: Vec<_>| Ok::<_, Infallible>(table.load(owns, &skipped));
+        lease.run_jobs(&options, load, |id, ()| table.send(id)).await;
+        Ok::<_, Infallible>(())
+    });
+    let Ok(()) = work.await;
+}
+
+async fn run_across_leases(peers: Peers<Partitions>, options: JobOptions, table: Rc<Table>) {
+    let load = async |owned: Vec<_>, skipped: Vec<_>| {
+        Ok::<_, Infallible>(table.load(|id| owned.contains(&(id % PARTITIONS)), &skipped))
+    };
+    peers.run_jobs(&options, load, |id, (), _| table.send(id)).await;
+}
+
 #[derive(Default)]
 struct Table {
-    unsent: RefCell<BTreeMap<u32, Mail>>,
+    unsent: RefCell<BTreeMap<i32, Mail>>,
     longest_delay: Cell<Duration>,
     repeats: Cell<u32>,
 }
@@ -203,22 +221,22 @@ impl Table {
     }
 
     /// Does what the example's query does, which puts untried mail first.
-    fn load<S>(&self, lease: &Lease<S>, skipped: &[u32]) -> Vec<(u32, ())> {
+    fn load(&self, owns: impl Fn(i32) -> bool, skipped: &[i32]) -> Vec<(i32, ())> {
         let unsent = self.unsent.borrow();
         let mut ids: Vec<_> =
-            unsent.keys().copied().filter(|&id| lease.owns(id) && !skipped.contains(&id)).collect();
+            unsent.keys().copied().filter(|&id| owns(id) && !skipped.contains(&id)).collect();
         ids.sort_by_key(|id| unsent[id].was_tried);
         ids.into_iter().take(LIST_LENGTH).map(|id| (id, ())).collect()
     }
 
-    async fn send(&self, id: u32) -> Result<(), Infallible> {
+    async fn send(&self, id: i32) -> Result<(), Infallible> {
         self.stamp(id);
-        pass(DELIVERY_SECONDS).await;
+        pass(pick(&DELIVERY_SECONDS)).await;
         self.unsent.borrow_mut().remove(&id);
         Ok(())
     }
 
-    fn stamp(&self, id: u32) {
+    fn stamp(&self, id: i32) {
         let mut unsent = self.unsent.borrow_mut();
         let mail = unsent.get_mut(&id).expect("no other worker has sent it");
         if mail.was_tried {

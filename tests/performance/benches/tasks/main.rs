@@ -44,6 +44,7 @@ fn main() {
     assert!(polls < 1.05, "tasks are polled when they cannot make progress");
 
     jobs::compare_with_spawning();
+    jobs::fill_the_limit();
 }
 
 /// Returns a worker that is alone in its group, and the source of its tasks.
