@@ -11,6 +11,5 @@ pub(super) fn tasks(share: Share, partition_count: i32) -> Result<Tasks, Reason>
     if owned.is_empty() {
         return Err(if share.pair().is_some() { Reason::NoPartition } else { Reason::Rebalancing });
     }
-    let pair = share.pairs()[0];
-    Ok(Tasks { pair, partitions: Some(owned), partition_count, from_lease_table: false })
+    Ok(Tasks::Legacy { owned, count: partition_count })
 }

@@ -2,27 +2,18 @@
 
 use std::fmt;
 
-use n_and_i_core::partitions::PartitionSet;
 use n_and_i_core::{Pair, Share};
 
 use super::legacy;
 use super::reason::Reason;
 
-/// A placeholder in [`Tasks::pair`] for a grant from a lease table, which has no pair.
-const NO_PAIR: Pair = Pair::new(0, 1).expect("0 is less than 1");
-
-/// The tasks that a lease covers: all of a pair's, or some partitions.
-#[derive(Clone, Debug)]
-pub(crate) struct Tasks {
-    /// The worker's `(i, n)`. Meaningless in a partitioned group.
-    pub(crate) pair: Pair,
-    /// In ascending order; none if the group shares by pairs.
-    pub(crate) partitions: Option<Vec<i32>>,
-    /// How many partitions the group has, or 0 if it shares by pairs.
-    pub(crate) partition_count: i32,
-    /// Whether a lease table granted the tasks. If so, the worker's renewals keep revoked
-    /// partitions from other workers while their jobs finish.
-    pub(crate) from_lease_table: bool,
+/// The tasks that a lease covers, by the protocol that has granted them. `owned` lists partitions in
+/// ascending order, and `count` is how many the group has.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Tasks {
+    Pair(Pair),
+    Partitions { owned: Vec<i32>, count: i32 },
+    Legacy { owned: Vec<i32>, count: i32 },
 }
 
 impl Tasks {
@@ -32,76 +23,82 @@ impl Tasks {
         if let Some(count) = partitions {
             return legacy::tasks(share, count);
         }
-        let pair = share.pair().ok_or(Reason::Rebalancing)?;
-        Ok(Self { pair, partitions: None, partition_count: 0, from_lease_table: false })
+        share.pair().map(Self::Pair).ok_or(Reason::Rebalancing)
     }
 
-    /// Returns the tasks of a grant from a lease table.
-    pub(crate) fn partitions(owned: &PartitionSet, partition_count: i32) -> Self {
-        let owned = owned.iter().map(i32::from).collect();
-        Self { pair: NO_PAIR, partitions: Some(owned), partition_count, from_lease_table: true }
+    pub(crate) fn pair(&self) -> Option<Pair> {
+        if let Self::Pair(pair) = self { Some(*pair) } else { None }
+    }
+
+    /// Returns the covered partitions in ascending order. A pair has none.
+    pub(crate) fn partitions(&self) -> &[i32] {
+        match self {
+            Self::Pair(_) => &[],
+            Self::Partitions { owned, .. } | Self::Legacy { owned, .. } => owned,
+        }
+    }
+
+    /// Returns how many partitions the group has, or 0 if it shares by pairs.
+    pub(crate) fn partition_count(&self) -> i32 {
+        match self {
+            Self::Pair(_) => 0,
+            Self::Partitions { count, .. } | Self::Legacy { count, .. } => *count,
+        }
+    }
+
+    /// Returns whether a lease table granted the tasks. If so, the worker's renewals keep revoked
+    /// partitions from other workers while their jobs finish.
+    pub(crate) fn are_from_lease_table(&self) -> bool {
+        matches!(self, Self::Partitions { .. })
     }
 
     /// Returns whether this task id is covered. The remainder keeps the id's sign, as in SQL, so
     /// that the result agrees with the user's `WHERE id % n = i`.
     pub(crate) fn contains(&self, id: i128) -> bool {
-        if self.partitions.is_none() {
-            return id % i128::from(self.pair.n()) == i128::from(self.pair.i());
+        match self {
+            Self::Pair(pair) => id % i128::from(pair.n()) == i128::from(pair.i()),
+            _ => self.partition_of(id).is_some(),
         }
-        self.partition_of(id).is_some()
     }
 
     /// Returns the partition of this task id, if it is covered.
     pub(crate) fn partition_of(&self, id: i128) -> Option<i32> {
-        let partition = i32::try_from(id % i128::from(self.partition_count.max(1))).ok()?;
+        let partition = i32::try_from(id.checked_rem(self.partition_count().into())?).ok()?;
         self.contains_partition(partition).then_some(partition)
     }
 
     pub(crate) fn contains_partition(&self, partition: i32) -> bool {
-        self.partitions.as_ref().is_some_and(|owned| owned.binary_search(&partition).is_ok())
+        self.partitions().binary_search(&partition).is_ok()
     }
 
     /// Returns whether `others` covers all of these tasks, so that a change to `others` revokes
     /// none. A pair counts as covered only by the same pair.
     pub(crate) fn is_subset_of(&self, others: &Self) -> bool {
-        match (&self.partitions, &others.partitions) {
-            (Some(own), Some(others)) => {
-                own.iter().all(|partition| others.binary_search(partition).is_ok())
-            }
-            _ => self.pair == others.pair,
+        match self {
+            Self::Pair(_) => self == others,
+            _ => self.partitions().iter().all(|&partition| others.contains_partition(partition)),
         }
-    }
-
-    /// Returns whether both cover the same tasks: the same partitions or, with pairs, the same
-    /// pair.
-    pub(crate) fn is_same(&self, other: &Self) -> bool {
-        self.partitions == other.partitions
-            && (self.partitions.is_some() || self.pair == other.pair)
     }
 
     /// Returns the covered fraction of the group's tasks, from 0 to 1.
     #[cfg(feature = "metrics")]
     pub(crate) fn fraction(&self) -> f64 {
-        let count = |partitions: &Vec<i32>| u32::try_from(partitions.len()).unwrap_or(u32::MAX);
-        match &self.partitions {
-            Some(partitions) => f64::from(count(partitions)) / f64::from(self.partition_count),
-            None => 1.0 / f64::from(self.pair.n()),
+        if let Self::Pair(pair) = self {
+            return 1.0 / f64::from(pair.n());
         }
-    }
-
-    /// Returns the worker's index if the group shares by pairs.
-    #[cfg(feature = "metrics")]
-    pub(crate) fn index(&self) -> Option<u32> {
-        if self.partitions.is_none() { Some(self.pair.i()) } else { None }
+        let owned = u32::try_from(self.partitions().len()).unwrap_or(u32::MAX);
+        f64::from(owned) / f64::from(self.partition_count())
     }
 }
 
 /// `2 of 5`, or `partitions 0-4,7`.
 impl fmt::Display for Tasks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some(partitions) = &self.partitions else { return write!(f, "{}", self.pair) };
+        if let Self::Pair(pair) = self {
+            return write!(f, "{pair}");
+        }
         let mut separator = "partitions ";
-        for range in partitions.chunk_by(|previous, next| previous + 1 == *next) {
+        for range in self.partitions().chunk_by(|previous, next| previous + 1 == *next) {
             write!(f, "{separator}{}", range[0])?;
             if let [_, .., last] = range {
                 write!(f, "-{last}")?;

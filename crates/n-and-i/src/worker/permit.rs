@@ -59,7 +59,7 @@ impl Permit {
     /// Returns a permit for a job on one of the lease's partitions, unless the core no longer lets
     /// work start there. The caller must check afterwards that the lease is live.
     pub(crate) fn for_job(hub: &Arc<Hub>, lease: &UntypedLease, partition: i32) -> Option<Self> {
-        if lease.tasks().from_lease_table {
+        if lease.tasks().are_from_lease_table() {
             return Some(Self::holding(hub, hub.begin_job(partition)?));
         }
         let basis = Basis::LegacyLease(lease.clone());

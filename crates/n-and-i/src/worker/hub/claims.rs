@@ -128,9 +128,7 @@ impl Hub {
 /// who wait for the lease's end, so the caller may hold the hub's lock.
 fn leased_at(lease: Option<&UntypedLease>, now: Instant) -> &[i32] {
     match lease {
-        Some(lease) if now < lease.ends() => {
-            lease.tasks().partitions.as_deref().unwrap_or_default()
-        }
+        Some(lease) if now < lease.ends() => lease.tasks().partitions(),
         _ => &[],
     }
 }
