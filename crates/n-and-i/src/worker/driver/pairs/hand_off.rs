@@ -1,5 +1,5 @@
 //! The driver's part in a hand-off. A standby polls the registry for a place. A leaving worker
-//! waits for its jobs, and then releases its place.
+//! releases its place when the machine has stopped.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -9,7 +9,6 @@ use std::time::Duration;
 use n_and_i_core::{AttemptId, Failure, HandOffReply, Instant, Left, News, WorkerId};
 
 use super::{Driver, Parts};
-use crate::ownership::Lease;
 use crate::registry::{RegistrationError, Registry};
 use crate::runtime::Runtime;
 use crate::telemetry::events::HandOffRole;
@@ -83,25 +82,6 @@ impl Driver<'_> {
             _ => Duration::ZERO,
         };
         self.reports.poll_unanswered(self.publisher, error, delay);
-    }
-}
-
-/// A leaving worker's wait for the consumer's jobs.
-pub(super) struct Drain {
-    /// The lease under which the jobs began, or `None` if the consumer was idle.
-    pub(super) ended: Option<Lease<()>>,
-}
-
-impl Drain {
-    /// Returns until when the jobs may run. Without a lease, that time is in the past.
-    pub(super) fn deadline(&self) -> Instant {
-        self.ended.as_ref().map_or(Instant::ORIGIN, |lease| lease.drain_window().deadline())
-    }
-
-    pub(super) fn set_deadline(&self, deadline: Instant) {
-        if let Some(lease) = &self.ended {
-            lease.drain_deadline().set(deadline);
-        }
     }
 }
 
