@@ -13,7 +13,7 @@ use fred::types::config::{ClusterDiscoveryPolicy, ServerConfig};
 use futures_util::FutureExt;
 
 pub(crate) use self::cache::TemporaryClientCache;
-use crate::connections::Connection;
+use super::Connection;
 
 /// The lower bound of the connect timeout.
 const MIN_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
