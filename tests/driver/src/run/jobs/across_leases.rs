@@ -64,6 +64,22 @@ async fn an_expiry_logs_a_limited_number_of_jobs_and_counts_the_rest_while_it_la
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_forced_stop_lets_jobs_finish_within_the_lease() {
+    let peers = join(Server::new().link(), partitions(1));
+    let handle = peers.handle();
+    let finished = Cell::new(0);
+    let job = async |_, (), _| {
+        handle.stop();
+        handle.stop();
+        pass(2.0).await;
+        finished.update(|count| count + 1);
+        DONE
+    };
+    peers.run_jobs(&options(8, SECOND), one_key_each, job).await;
+    assert_eq!(finished.get(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn no_job_resumes_after_a_freeze_in_another_job() {
     let peers = join(Server::new().link(), partitions(PARTITIONS));
     let resumed = Cell::new(0);
