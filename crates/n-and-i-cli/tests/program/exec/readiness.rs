@@ -1,6 +1,7 @@
 //! `--ready-file`, and the check of the credentials at the start.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use n_and_i_test_support::{Port, RedisServer, eventually};
@@ -8,7 +9,7 @@ use rustix::process::Signal;
 
 use super::{start_shell, words};
 use crate::child::Program;
-use crate::exec::timing::{LONG_INTERVAL, vacant_server};
+use crate::exec::timing::{LONG_INTERVAL, MEDIUM_INTERVAL, vacant_server};
 
 const WORKS: [&str; 4] = ["--", "sh", "-c", "echo started; exec sleep 600"];
 
@@ -200,4 +201,27 @@ fn a_worker_is_not_ready_from_its_third_crash_until_its_program_succeeds() {
     assert!(!ready.exists());
     end_run(4, "0");
     wait_until_ready(&ready);
+}
+
+#[test]
+fn a_worker_whose_script_has_windows_line_endings_is_ready_until_it_gets_work() {
+    let page = include_str!("../../../../../docs/operations/kubernetes.md");
+    assert!(page.contains("Windows line endings, the pod is ready until it gets work"));
+
+    let (server, directory) = (vacant_server(), tempfile::tempdir().unwrap());
+    let (ready, script) = (directory.path().join("ready"), directory.path().join("script"));
+    fs::write(&script, "#!/bin/sh\r\nsleep 600\r\n").unwrap();
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
+    let old = start_shell(&server, MEDIUM_INTERVAL, &["--partitions=1"], WORKS[3]);
+    old.wait_for("started");
+
+    let options =
+        ["--partitions=1", "--ready-file", ready.to_str().unwrap(), "--", script.to_str().unwrap()];
+    let mut new = Program::start(&words(&server.url(), MEDIUM_INTERVAL, &options));
+    wait_until_ready(&ready);
+
+    old.signal(Signal::TERM);
+    assert_eq!(new.end().code(), Some(127));
+    new.wait_for_error("does not start");
+    assert!(!ready.exists());
 }
