@@ -1,5 +1,6 @@
 //! The order of a `RedisWorker`'s actions, with replies that the test writes.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use n_and_i::pairs::{Action, Command, JobGuard, Reason, RedisWorker};
@@ -159,6 +160,24 @@ fn another_workers_reply_is_reported_and_the_next_attempt_keeps_the_pair() {
     scene.worker.handle_reply(scene.now, own, Ok::<_, &str>(reply));
     let log = scene.run(4 * INTERVAL);
     assert!(matches!(&log[..], [line] if line.contains("close the connection")), "{log:?}");
+}
+
+#[test]
+fn a_stray_reply_costs_the_pair_unless_the_loop_reconnects_after_the_warning() {
+    for reconnects in [false, true] {
+        let mut scene = Scene::settled(&config());
+        let mut unread = VecDeque::from(["OK".to_owned()]);
+        let end = scene.now.saturating_add(20 * INTERVAL);
+        while let Some(command) = scene.command_before(end) {
+            if reconnects && scene.log.iter().any(|line| line.starts_with("registration failed")) {
+                unread.clear();
+            }
+            unread.push_back(scene.reply_to(&command));
+            scene.worker.handle_reply(scene.now, command, unread.pop_front().ok_or("no reply"));
+        }
+        let has_pair = scene.worker.begin_pair_job(scene.now).is_some();
+        assert_eq!(has_pair, reconnects, "{:?}", scene.log);
+    }
 }
 
 #[test]
