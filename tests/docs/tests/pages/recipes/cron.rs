@@ -137,3 +137,24 @@ async fn slow_job(runs: &AtomicU32) -> Result<(), BoxError> {
     pass(2.5).await;
     Ok(())
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_frequent_job_that_fails_every_third_run_misses_most_ticks() {
+    let peers = join(Server::new().link(), partitions(1));
+    let (tick, runs) = (Notify::new(), Cell::new(0));
+    let job = async || {
+        runs.set(runs.get() + 1);
+        if runs.get() % 3 == 0 { Err("the receiver is busy".into()) } else { Ok(()) }
+    };
+    let scheduler = async {
+        pass(15.0).await;
+        for _ in 0..100 {
+            tick.notify_waiters();
+            pass(5.0).await;
+        }
+    };
+    tokio::select! {
+        result = run_on(&tick, peers, &job) => panic!("the worker has ended: {result:?}"),
+        () = scheduler => assert!((20..50).contains(&runs.get()), "{runs:?} runs"),
+    }
+}
