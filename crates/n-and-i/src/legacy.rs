@@ -4,7 +4,7 @@
 //! [`keeps_places`](crate::Registry::keeps_places) but not
 //! [`keeps_leases`](crate::Registry::keeps_leases). The worker obtains a pair `(i, n)` as it does
 //! without partitions, and this module maps the pair to partitions. The registry's side is in
-//! `store/legacy` and `scripts/legacy`, and the worker's in `driver/legacy` and `ownership/legacy`.
+//! `store/legacy` and `scripts/legacy`, and the worker's in `driver/legacy`.
 //!
 //! The items have no `#[deprecated]` attribute, which would break programs that deny warnings.
 

@@ -6,7 +6,6 @@ mod continuity;
 mod drain;
 mod kept;
 mod lease;
-mod legacy;
 mod lent;
 mod partition;
 mod pause;

@@ -4,11 +4,11 @@ use std::fmt;
 
 use n_and_i_core::{Pair, Share};
 
-use super::legacy;
 use super::reason::Reason;
+use crate::legacy::partitions_of;
 
-/// The tasks that a lease covers, by the protocol that has granted them. `owned` lists partitions in
-/// ascending order, and `count` is how many the group has.
+/// The tasks that a lease covers, by the protocol that has granted them. `owned` lists partitions
+/// in ascending order, and `count` is how many the group has.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Tasks {
     Pair(Pair),
@@ -18,10 +18,11 @@ pub(crate) enum Tasks {
 
 impl Tasks {
     /// Returns the tasks of a share, or why it has none. While the group's size changes, a share
-    /// consists of two different pairs, and a worker with pairs owns nothing.
+    /// consists of two different pairs, and a worker with pairs owns nothing. `partitions` is set
+    /// only in the legacy protocol.
     pub(crate) fn from_share(share: Share, partitions: Option<i32>) -> Result<Self, Reason> {
         if let Some(count) = partitions {
-            return legacy::tasks(share, count);
+            return legacy_tasks(share, count);
         }
         share.pair().map(Self::Pair).ok_or(Reason::Rebalancing)
     }
@@ -91,6 +92,15 @@ impl Tasks {
     }
 }
 
+/// Returns the partitions that both pairs of the share give the worker, or why there are none.
+fn legacy_tasks(share: Share, partition_count: i32) -> Result<Tasks, Reason> {
+    let owned = partitions_of(share, partition_count);
+    if owned.is_empty() {
+        return Err(if share.pair().is_some() { Reason::NoPartition } else { Reason::Rebalancing });
+    }
+    Ok(Tasks::Legacy { owned, count: partition_count })
+}
+
 /// `2 of 5`, or `partitions 0-4,7`.
 impl fmt::Display for Tasks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -112,7 +122,6 @@ impl fmt::Display for Tasks {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::legacy::partitions_of;
 
     #[test]
     fn a_rebalancing_worker_owns_only_tasks_in_both_its_old_and_new_assignment() {
