@@ -44,6 +44,8 @@ enum Basis {
     Hold(Hold),
     /// The legacy protocol has no holds, so a job there has only its lease's drain window.
     LegacyLease(UntypedLease),
+    /// A job shares the permit that its loop keeps for it.
+    Shared(Arc<Permit>),
     /// The destructor has taken the basis out.
     Dropped,
 }
@@ -56,14 +58,24 @@ impl Permit {
         Self { hub: Arc::clone(hub), partition, token: hold.token(), basis: Basis::Hold(hold) }
     }
 
-    /// Returns a permit for a job on one of the lease's partitions, unless the core no longer lets
-    /// work start there. The caller must check afterwards that the lease is live.
-    pub(crate) fn for_job(hub: &Arc<Hub>, lease: &UntypedLease, partition: i32) -> Option<Self> {
-        if lease.tasks().are_from_lease_table() {
-            return Some(Self::holding(hub, hub.begin_job(partition)?));
-        }
-        let basis = Basis::LegacyLease(lease.clone());
-        Some(Self { hub: Arc::clone(hub), partition, token: lease.token(), basis })
+    /// Returns the permit for a job with the lease to start it under, if [`Hub::begin_job`] allows.
+    pub(crate) fn for_job(
+        hub: &Arc<Hub>,
+        partition: i32,
+        losses: u64,
+    ) -> Option<(Arc<Self>, UntypedLease)> {
+        let (lease, hold) = hub.begin_job(partition, losses)?;
+        let (token, basis) = match hold {
+            Some(hold) => (hold.token(), Basis::Hold(hold)),
+            None => (lease.token(), Basis::LegacyLease(lease.clone())),
+        };
+        Some((Arc::new(Self { hub: Arc::clone(hub), partition, token, basis }), lease))
+    }
+
+    /// Returns an equal permit, which keeps this one alive.
+    pub(crate) fn share(self: &Arc<Self>) -> Self {
+        let basis = Basis::Shared(Arc::clone(self));
+        Self { hub: Arc::clone(&self.hub), partition: self.partition, token: self.token, basis }
     }
 
     /// Returns the key's partition.
@@ -78,7 +90,8 @@ impl Permit {
     /// [`run_each`](crate::Peers::run_each) was running when the permit was issued, the permit has
     /// [that task's token](crate::Partition::token). The same holds for the work of
     /// [`run`](crate::Peers::run). Under [`run_jobs`](crate::Peers::run_jobs), all jobs and requests
-    /// of a partition have one token for as long as the worker keeps that partition.
+    /// of a partition have one token for as long as the worker keeps that partition, except in the
+    /// legacy protocol.
     ///
     /// Otherwise, as when you call [`next`](crate::Peers::next) yourself, it has the lease's token,
     /// which rises whenever the worker is granted any partition. A task that restarts takes the
@@ -125,6 +138,7 @@ impl Permit {
                 self.hub.with_worker(|worker| worker.finish_by(hold)).unwrap_or(Instant::ORIGIN)
             }
             Basis::LegacyLease(lease) => lease.drain_window().deadline(),
+            Basis::Shared(permit) => permit.deadline(),
             Basis::Dropped => Instant::ORIGIN,
         }
     }
@@ -133,6 +147,7 @@ impl Permit {
     fn shortened(&self) -> &Event {
         match &self.basis {
             Basis::LegacyLease(lease) => &lease.drain_deadline().shortened,
+            Basis::Shared(permit) => permit.shortened(),
             Basis::Hold(_) | Basis::Dropped => &self.hub.shortened,
         }
     }

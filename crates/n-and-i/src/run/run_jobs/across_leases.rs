@@ -2,15 +2,19 @@
 //!
 //! Each job takes a hold on its partition, as a request does. The core releases a revoked partition
 //! with its last hold, so the loop acknowledges each change at once.
+//!
+//! So partitions reach their next owner one by one, and each arrival ends that worker's lease. If
+//! that cancelled its load, no load might complete. Therefore only a loss interrupts a pass.
 
 use std::fmt::{Debug, Display};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_core::stream::FusedStream;
 
-use super::attempt::{Attempt, JobContext};
+use super::attempt::{Attempt, Cutoff, JobContext};
 use super::job_set::JobSet;
 use super::{run_passes, supported_options};
 use crate::config::{JobOptions, Partitions};
@@ -42,14 +46,15 @@ impl Peers<Partitions> {
     /// `load` gets the worker's partitions in ascending order, and the keys that will be skipped. A
     /// key's partition is its remainder by the partition count. The rules of `Lease::run_jobs` for
     /// [loading](crate::Lease#loading), [failures](crate::Lease#failures) and
-    /// [closures](crate::Lease#closures) hold here too. For connections, use
-    /// [`run_tasks`](Peers::run_tasks).
+    /// [closures](crate::Lease#closures) hold here too, except for what they say about the end of a
+    /// lease. For connections, use [`run_tasks`](Peers::run_tasks).
     ///
     /// # When the group changes
     ///
-    /// Whenever the worker gains or loses a partition, it cancels its load, discards the rest of its
-    /// list, and loads again at once. Partitions can arrive one by one, as their jobs end. So keep
-    /// the load short, and let it return only the tasks that are due.
+    /// A worker that loses a partition cancels its load, discards the rest of its list, and loads
+    /// again at once. One that gains a partition loads again as soon as its list has started.
+    /// Partitions can arrive one by one, as their jobs end, so one deployment can cause dozens of
+    /// early loads. **Return only the tasks that are due**, because a fixed list runs each time.
     ///
     /// Backoffs outlast such a change, but do not move to another worker. Once any task has had to
     /// wait for the limit, a job that fails after a minute or more never again resets its backoff.
@@ -76,7 +81,7 @@ impl Peers<Partitions> {
     /// up to the drain timeout. But it does not keep this worker from starting the key's next job.
     ///
     /// The [legacy protocol](crate::Registry::keeps_places) waits for no permit, and can cancel jobs
-    /// in any rebalance.
+    /// in any rebalance. Its token can rise while an older job of the partition still runs.
     ///
     /// # Panics
     /// If the [`Registry`](crate::Registry) or the [`Runtime`](crate::Runtime) panicked in the
@@ -99,7 +104,7 @@ impl Peers<Partitions> {
         let is_legacy = hub.lock().worker.is_none();
         let warnings = &TaskWarnings::new(Arc::clone(hub));
         let options = &supported_options(hub, options);
-        let runner = JobRunner { hub, options, warnings };
+        let runner = JobRunner { hub, options, warnings, unstarted: AtomicUsize::new(0) };
         let mut jobs = JobSet::new(hub, options, warnings);
 
         let follow_leases = async {
@@ -110,22 +115,49 @@ impl Peers<Partitions> {
                     jobs.drain().await;
                 }
                 self.finished();
-                if let Some(owned) = self.delivered.take() {
-                    let lease = &owned.clone().untyped();
-                    let load = |skipped| load(owned.partitions().to_vec(), skipped);
-                    let start = |key, value| runner.run(lease.clone(), key, value, &job);
-                    run_passes(&runner.context(lease, None), &mut jobs, load, start).await;
-                    // The rest of the list is discarded, which ends its backlog.
-                    jobs.meter = JobMeter::new(&hub.group, options);
-                }
-                let has_drained = true;
-                jobs.run_beside(pin!(poll_fn(|cx| self.poll_change(cx, has_drained)))).await;
+                let Some((lease, losses)) = self.current_lease() else {
+                    jobs.run_beside(pin!(self.read_change())).await;
+                    continue;
+                };
+                let context = &JobContext { lease: &lease, cutoff: Cutoff::None, hub, options };
+                let load = |skipped| load(lease.tasks().partitions().to_vec(), skipped);
+                let start = |key: K, value| {
+                    let partition = lease.tasks().partition_of(key.clone().into().saturating_abs());
+                    let partition = partition.ok_or_else(|| context.foreign_key());
+                    runner.run(partition, losses, key, value, &job)
+                };
+                let passes = run_passes(context, &mut jobs, load, start);
+                first_of(pin!(self.read_changes_until_loss(losses)), pin!(passes)).await;
+                // The list is done or discarded, which ends its backlog.
+                jobs.meter = JobMeter::new(&hub.group, options);
+                // After a loss, the jobs that have had no turn will not start. Let them find that out
+                // now, or the next list would skip their keys, which would then wait for a period.
+                jobs.run_until(|| runner.unstarted.load(Ordering::Relaxed) == 0).await;
             }
             // A forced stop ends the stream while jobs may still finish.
             jobs.drain().await;
         };
         first_of(pin!(follow_leases), pin!(warnings.summarize())).await;
         assert!(!self.has_panicked(), "the driver of this worker panicked");
+    }
+
+    /// Returns the lease that was read last, if it is still live, with the hub's count of losses.
+    fn current_lease(&self) -> Option<(UntypedLease, u64)> {
+        let delivered = self.delivered.clone()?.untyped();
+        let (live, losses) = self.hub.snapshot(|state| state.losses);
+        live?.is(&delivered).then_some((delivered, losses))
+    }
+
+    /// Acknowledges the previous change, and waits for the next one or for the end of the stream.
+    async fn read_change(&mut self) {
+        let has_drained = true;
+        poll_fn(|cx| self.poll_change(cx, has_drained)).await;
+    }
+
+    async fn read_changes_until_loss(&mut self, losses: u64) {
+        while !self.is_terminated() && self.hub.lock().losses == losses {
+            self.read_change().await;
+        }
     }
 }
 
@@ -134,48 +166,48 @@ struct JobRunner<'a> {
     hub: &'a Arc<Hub>,
     options: &'a JobOptions,
     warnings: &'a TaskWarnings,
+    /// How many jobs wait for their first turn. It is atomic only to keep the loop `Send`.
+    unstarted: AtomicUsize,
 }
 
 impl JobRunner<'_> {
-    fn context<'a>(
-        &'a self,
-        lease: &'a UntypedLease,
-        permit: Option<&'a Permit>,
-    ) -> JobContext<'a> {
-        JobContext { lease, permit, hub: self.hub, options: self.options }
-    }
-
-    /// Runs the job for one task under a permit. `lease` is the one under which the task was loaded.
-    async fn run<K, V, J, E>(
+    /// Runs the job for one task under a permit. `partition` is the key's, or the failure to report
+    /// if the worker did not own it at the load. `losses` is the hub's count from before that load.
+    fn run<K, V, J, E>(
         &self,
-        lease: UntypedLease,
+        partition: Result<i32, Attempt<()>>,
+        losses: u64,
         key: K,
         value: V,
         job: impl Fn(K, V, Permit) -> J,
-    ) -> (K, Attempt<()>)
+    ) -> impl Future<Output = (K, Attempt<()>)>
     where
-        K: Into<i128> + Clone + Debug,
+        K: Clone + Debug,
         J: Future<Output = Result<(), E>>,
         E: Display,
     {
-        let Some(partition) = lease.tasks().partition_of(key.clone().into().saturating_abs())
-        else {
-            return (key, self.context(&lease, None).foreign_key());
-        };
-        // The job may drop its permit at once, so a second one stays here until the job has ended.
-        let new_permit = || Permit::for_job(self.hub, &lease, partition);
-        let (Some(kept), Some(given)) = (new_permit(), new_permit()) else {
-            return (key, Attempt::NotStarted);
-        };
-        // `attempt` starts the job only if the lease is still live. A permit alone is not enough: the
-        // partition may have come back since the load, from another owner who has done the task.
-        let context = self.context(&lease, Some(&kept));
-        let job_key = key.clone();
-        let attempt = context.attempt(self.options.timeout, || job(job_key, value, given)).await;
-        if matches!(attempt, Attempt::Cancelled) {
-            metrics::work_dropped(&self.hub.group);
-            self.warnings.job_dropped(&kept, &key);
+        self.unstarted.fetch_add(1, Ordering::Relaxed);
+        async move {
+            self.unstarted.fetch_sub(1, Ordering::Relaxed);
+            let Self { hub, options, .. } = *self;
+            let partition = match partition {
+                Ok(partition) => partition,
+                Err(failure) => return (key, failure),
+            };
+            // The job may drop its permit at once, so this one stays here until the job has ended.
+            let Some((permit, lease)) = Permit::for_job(hub, partition, losses) else {
+                return (key, Attempt::NotStarted);
+            };
+            let context =
+                JobContext { lease: &lease, cutoff: Cutoff::Permit(&permit), hub, options };
+            let job_key = key.clone();
+            let attempt =
+                context.attempt(options.timeout, || job(job_key, value, permit.share())).await;
+            if matches!(attempt, Attempt::Cancelled) {
+                metrics::work_dropped(&hub.group);
+                self.warnings.job_dropped(&permit, &key);
+            }
+            (key, attempt)
         }
-        (key, attempt)
     }
 }

@@ -1,6 +1,7 @@
 //! `Peers::run_jobs`, whose jobs outlive their lease.
 
 mod groups;
+mod lists;
 mod permits;
 
 use std::cell::{Cell, RefCell};

@@ -121,7 +121,7 @@ async fn both_methods_share_a_group_without_cancelling_a_job() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_legacy_protocol_cancels_a_slow_job_in_time_and_does_not_wait_for_it() {
+async fn the_legacy_protocol_cancels_a_slow_job_before_the_next_owner_starts() {
     let outcome = run(Group { is_legacy: true, slow_job: 90.0, ..HEALTHY }).await;
     assert!(outcome.cancelled > 0);
     assert!(outcome.longest_wait < 25 * SECOND, "{outcome:?}");

@@ -67,9 +67,17 @@ async fn jobs_and_requests_of_a_partition_keep_one_token_while_the_worker_gains_
 
 #[tokio::test(start_paused = true)]
 async fn requests_from_before_the_loop_fence_off_no_job_and_no_later_request() {
+    // After some of these outages the lease has ended, but the worker still keeps its partitions.
+    for outage in [0.0, 7.5, 8.0, 8.5, 9.0, 9.5] {
+        start_after_requests(outage).await;
+    }
+}
+
+async fn start_after_requests(outage: f64) {
     let server = Server::new();
     let neighbour = spawn_neighbour(server.link());
-    let peers = join(server.link().with_views(), partitions(PARTITIONS));
+    let link = server.link().with_views();
+    let peers = join(link.clone(), partitions(PARTITIONS));
     let handle = peers.handle();
     pass(20.0).await;
     let key = handle.status().partitions[0];
@@ -78,6 +86,7 @@ async fn requests_from_before_the_loop_fence_off_no_job_and_no_later_request() {
     pass(20.0).await;
     let greatest = token_of_request(&handle, key).await;
     assert!(greatest > first);
+    link.cut_for(outage).await;
 
     let tokens = RefCell::new(Vec::new());
     let job = async |key, (), permit: Permit| {
@@ -85,8 +94,9 @@ async fn requests_from_before_the_loop_fence_off_no_job_and_no_later_request() {
         DONE
     };
     let load = |_, skipped| one_key_each(vec![key], skipped);
-    run_for(0.5, peers.run_jobs(&options(8, SECOND), load, job)).await;
-    assert_eq!(tokens.take(), [greatest; 2]);
+    run_for(30.0, peers.run_jobs(&options(8, SECOND), load, job)).await;
+    let tokens = tokens.take();
+    assert!(tokens[0] >= greatest && tokens[0] == tokens[1], "{tokens:?} after {greatest}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,0 +1,120 @@
+//! What becomes of a load and its list when the worker's partitions change.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::pin::pin;
+
+use n_and_i_test_support::Server;
+use n_and_i_test_support::paused::{block, join, partitions, pass};
+
+use super::{DONE, PARTITIONS, SECOND, one_key_each, options, run_for, spawn_neighbour};
+
+#[tokio::test(start_paused = true)]
+async fn partitions_that_arrive_one_by_one_do_not_starve_a_slow_load() {
+    let server = Server::new();
+    let leaver = join(server.link(), partitions(38)).with_graceful_shutdown(pass(30.0));
+    tokio::spawn(async move {
+        // After the stop, about one job ends each second.
+        let job = async |key, (), _| {
+            pass(20.0 + f64::from(key) / 2.0).await;
+            DONE
+        };
+        leaver.run_jobs(&options(64, SECOND), one_key_each, job).await;
+    });
+    let peers = join(server.link(), partitions(38));
+    let handle = peers.handle();
+    let load = async |owned, skipped| {
+        pass(3.0).await;
+        one_key_each(owned, skipped).await
+    };
+    let started = Cell::new(0);
+    let job = async |_, (), _| {
+        started.update(|count| count + 1);
+        DONE
+    };
+    let options = options(64, SECOND);
+    let mut work = pin!(peers.run_jobs(&options, load, job));
+    run_for(30.0, &mut work).await;
+    // A list skips the keys of the one before it, whose jobs have only just begun. So allow two loads.
+    for _ in 0..4 {
+        started.take();
+        run_for(6.5, &mut work).await;
+        assert!(started.get() >= 19, "{started:?}");
+    }
+    assert_eq!(handle.status().partitions.len(), 38);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gain_does_not_wait_for_the_period() {
+    let server = Server::new();
+    let neighbour = spawn_neighbour(server.link());
+    let peers = join(server.link(), partitions(PARTITIONS));
+    let started = RefCell::new(BTreeSet::new());
+    let job = async |key, (), _| {
+        started.borrow_mut().insert(key);
+        DONE
+    };
+    let options = options(8, 3_600 * SECOND);
+    let mut work = pin!(peers.run_jobs(&options, one_key_each, job));
+    run_for(30.0, &mut work).await;
+    neighbour.stop();
+    run_for(10.0, &mut work).await;
+    assert_eq!(started.take().len(), 7);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_starts_no_job_once_its_partitions_have_been_away() {
+    let server = Server::new();
+    let peers = join(server.link(), partitions(PARTITIONS));
+    let handle = peers.handle();
+    let loads = Cell::new(0);
+    let load = async |owned: Vec<i32>, _| {
+        loads.update(|count| count + 1);
+        Ok::<_, &str>(owned.into_iter().map(|key| (key, loads.get())).collect())
+    };
+    let lists = RefCell::new(Vec::new());
+    let job = async |_, list, _| {
+        lists.borrow_mut().push(list);
+        pass(10.0).await;
+        DONE
+    };
+    let options = options(1, 3_600 * SECOND);
+    let mut work = pin!(peers.run_jobs(&options, load, job));
+    run_for(15.0, &mut work).await;
+
+    // The loop is not polled meanwhile, so it sees one change, which has the same partitions.
+    let neighbour = spawn_neighbour(server.link());
+    pass(40.0).await;
+    assert_eq!(neighbour.status().partitions.len(), 3);
+    neighbour.stop();
+    pass(10.0).await;
+    assert_eq!(handle.status().partitions.len(), 7);
+
+    run_for(15.0, &mut work).await;
+    assert_eq!(lists.take(), [1, 2, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_whose_jobs_had_no_turn_before_a_loss_are_in_the_next_list() {
+    let server = Server::new();
+    let peers = join(server.link(), partitions(PARTITIONS));
+    let handle = peers.handle();
+    let due = RefCell::new((0..7_000).collect::<BTreeSet<i32>>());
+    let due_in = |owned: Vec<i32>| -> Vec<i32> {
+        due.borrow().iter().copied().filter(|key| owned.contains(&(key % PARTITIONS))).collect()
+    };
+    let job = async |key, (), _| {
+        if key == 0 {
+            spawn_neighbour(server.link());
+        }
+        block(0.002);
+        due.borrow_mut().remove(&key);
+        DONE
+    };
+    let options = options(usize::MAX, 3_600 * SECOND);
+    let load = |owned, skipped| one_key_each(due_in(owned), skipped);
+    let mut work = pin!(peers.run_jobs(&options, load, job));
+    run_for(60.0, &mut work).await;
+    assert!(!due.borrow().is_empty(), "the neighbour has taken partitions in mid-list");
+    assert_eq!(due_in(handle.status().partitions).len(), 0);
+}
