@@ -51,10 +51,13 @@ impl Peers<Partitions> {
     ///
     /// # When the group changes
     ///
-    /// A worker that loses a partition cancels its load, discards the rest of its list, and loads
-    /// again at once. One that gains a partition loads again as soon as its list has started.
-    /// Partitions can arrive one by one, as their jobs end, so one deployment can cause dozens of
-    /// early loads. **Return only the tasks that are due**, because a fixed list runs each time.
+    /// - A worker that loses a partition cancels its load, discards the rest of its list, and loads
+    ///   again at once. So **`load` must only read**, and only from the partitions that it gets.
+    /// - A worker that gains a partition first completes its load, and starts all jobs of that list.
+    ///   So **give the query a `LIMIT`**, or the new partition waits behind the whole backlog.
+    /// - It then loads without waiting for the period. Partitions can arrive one by one, as their
+    ///   jobs end, so one deployment can cause dozens of such loads. **Return only the tasks that are
+    ///   due**, because a fixed list runs each time.
     ///
     /// Backoffs outlast such a change, but do not move to another worker. Once any task has had to
     /// wait for the limit, a job that fails after a minute or more never again resets its backoff.
@@ -81,7 +84,8 @@ impl Peers<Partitions> {
     /// up to the drain timeout. But it does not keep this worker from starting the key's next job.
     ///
     /// The [legacy protocol](crate::Registry::keeps_places) waits for no permit, and can cancel jobs
-    /// in any rebalance. Its token can rise while an older job of the partition still runs.
+    /// in any rebalance. It treats a gain like a loss, and its token can rise while an older job of
+    /// the partition still runs.
     ///
     /// # Panics
     /// If the [`Registry`](crate::Registry) or the [`Runtime`](crate::Runtime) panicked in the
@@ -198,6 +202,8 @@ impl JobRunner<'_> {
             let Some((permit, lease)) = Permit::for_job(hub, partition, losses) else {
                 return (key, Attempt::NotStarted);
             };
+            // A stalled driver counts no loss. That is safe, because `attempt` starts the job only if
+            // this lease is still live.
             let context =
                 JobContext { lease: &lease, cutoff: Cutoff::Permit(&permit), hub, options };
             let job_key = key.clone();

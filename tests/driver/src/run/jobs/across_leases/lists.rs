@@ -2,12 +2,13 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::future::pending;
 use std::pin::pin;
 
 use n_and_i_test_support::Server;
 use n_and_i_test_support::paused::{block, join, partitions, pass};
 
-use super::{DONE, PARTITIONS, SECOND, one_key_each, options, run_for, spawn_neighbour};
+use super::{DONE, PARTITIONS, SECOND, one_key_each, options, run_for, spawn_neighbour, tasks};
 
 #[tokio::test(start_paused = true)]
 async fn partitions_that_arrive_one_by_one_do_not_starve_a_slow_load() {
@@ -117,4 +118,58 @@ async fn tasks_whose_jobs_had_no_turn_before_a_loss_are_in_the_next_list() {
     run_for(60.0, &mut work).await;
     assert!(!due.borrow().is_empty(), "the neighbour has taken partitions in mid-list");
     assert_eq!(due_in(handle.status().partitions).len(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn jobs_that_had_no_turn_before_an_expiry_do_not_start_after_it() {
+    let link = Server::new().link();
+    let peers = join(link.clone(), partitions(PARTITIONS));
+    let handle = peers.handle();
+    let started = Cell::new(0);
+    let load = |_, _| tasks(if started.get() == 0 { 1_000 } else { 0 });
+    let job = async |_, (), _| {
+        started.update(|count| count + 1);
+        block(0.01);
+        DONE
+    };
+    let options = options(usize::MAX, SECOND);
+    let mut work = pin!(peers.run_jobs(&options, load, job));
+    run_for(12.0, &mut work).await;
+    let before = started.get();
+    assert!((1..1_000).contains(&before), "{before}");
+
+    // The loop is not polled until the worker has its partitions again.
+    link.cut_for(20.0).await;
+    pass(20.0).await;
+    assert_eq!(handle.status().partitions.len(), 7);
+    run_for(15.0, &mut work).await;
+    assert_eq!(started.get(), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loss_cancels_a_hanging_load_with_both_methods() {
+    for is_across_leases in [true, false] {
+        let server = Server::new();
+        let peers = join(server.link(), partitions(PARTITIONS));
+        let loads = Cell::new(0);
+        let load = || {
+            loads.update(|count| count + 1);
+            pending::<Result<Vec<(i32, ())>, &str>>()
+        };
+        let options = options(8, SECOND);
+        let mut work = pin!(async {
+            if is_across_leases {
+                return peers.run_jobs(&options, |_, _| load(), async |_, (), _| DONE).await;
+            }
+            let work = peers.run(async |lease| {
+                lease.run_jobs(&options, |_| load(), async |_, ()| DONE).await;
+                DONE
+            });
+            work.await.unwrap();
+        });
+        run_for(15.0, &mut work).await;
+        spawn_neighbour(server.link());
+        run_for(12.0, &mut work).await;
+        assert_eq!(loads.get(), 2, "across leases: {is_across_leases}");
+    }
 }
