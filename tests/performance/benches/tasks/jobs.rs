@@ -46,9 +46,9 @@ fn compare(method: Method, jobs: u32, limit: usize) -> Duration {
     }
     let ratio = ours.div_duration_f64(control);
     println!("| {method:?} | {jobs} | {limit} | {ours:.1?} | {control:.1?} | {ratio:.1} |");
-    // A list that just fills the greatest limit exceeds this bound, as the manual says. That limit
-    // must only scale linearly.
-    assert!(ratio <= 3.0 || limit > 1_000, "a job costs too much");
+    // The manual's table shows the one exception: a list that just fills the greatest limit.
+    let bound = if matches!(method, Method::Peers) && jobs as usize == limit { 4.5 } else { 3.0 };
+    assert!(ratio <= bound, "a job costs too much");
     ours / jobs
 }
 

@@ -168,6 +168,7 @@ async fn a_loss_cancels_a_hanging_load_with_both_methods() {
             work.await.unwrap();
         });
         run_for(15.0, &mut work).await;
+        assert_eq!(loads.get(), 1);
         spawn_neighbour(server.link());
         run_for(12.0, &mut work).await;
         assert_eq!(loads.get(), 2, "across leases: {is_across_leases}");
