@@ -54,7 +54,8 @@ impl Peers<Partitions> {
     /// - A worker that loses a partition cancels its load, discards the rest of its list, and loads
     ///   again at once. So **`load` must only read**, and only from the partitions that it gets.
     /// - A worker that gains a partition first completes its load, and starts all jobs of that list.
-    ///   So **give the query a `LIMIT`**, or the new partition waits behind the whole backlog.
+    ///   So **give the query a small [`LIMIT`](crate::Lease#loading)**, or the new partition waits
+    ///   behind the whole backlog.
     /// - It then loads without waiting for the period. Partitions can arrive one by one, as their
     ///   jobs end, so one deployment can cause dozens of such loads. **Return only the tasks that are
     ///   due**, because a fixed list runs each time.
