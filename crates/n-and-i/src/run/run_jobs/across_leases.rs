@@ -127,6 +127,8 @@ impl Peers<Partitions> {
                 let context = &JobContext { lease: &lease, cutoff: Cutoff::None, hub, options };
                 let load = |skipped| load(lease.tasks().partitions().to_vec(), skipped);
                 let start = |key: K, value| {
+                    // Check the key against the load's lease, not the current one. A partition that
+                    // has arrived since still had another owner when its rows were read.
                     let partition = lease.tasks().partition_of(key.clone().into().saturating_abs());
                     let partition = partition.ok_or_else(|| context.foreign_key());
                     runner.run(partition, losses, key, value, &job)
@@ -147,6 +149,9 @@ impl Peers<Partitions> {
     }
 
     /// Returns the lease that was read last, if it is still live, with the hub's count of losses.
+    ///
+    /// The hub's lease must not be used before its change is read. Until then the mailbox may take
+    /// the loop for idle, and it does not tell an idle loop that a lease has ended.
     fn current_lease(&self) -> Option<(UntypedLease, u64)> {
         let delivered = self.delivered.clone()?.untyped();
         let (live, losses) = self.hub.snapshot(|state| state.losses);
