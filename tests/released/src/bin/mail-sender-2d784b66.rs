@@ -1,0 +1,56 @@
+//! The mail sender of `2d784b66`, changed for partitions as the manual of that release said.
+
+use std::{env, time::Duration};
+
+use n_and_i_redis::RedisRegistry;
+use n_and_i_tokio::{BoxError, Config, JobOptions, discover, shutdown_signal};
+use sqlx::postgres::{PgPool, PgPoolOptions};
+
+/// Fewer than the pool's 10 connections, because waiting for one spends a job's timeout.
+const JOB_LIMIT: usize = 8;
+const JOB_TIMEOUT: Duration = Duration::from_secs(10);
+
+const UNSENT: &str = "SELECT id FROM mail
+    WHERE id % 251 = ANY($1) AND NOT sent AND id <> ALL($2)
+    ORDER BY tried NULLS FIRST, id LIMIT 100";
+/// Without `NOWAIT`, each try of a locked row would keep one more of the pool's connections.
+const STAMP: &str = "UPDATE mail SET tried = now()
+    WHERE id = (SELECT id FROM mail WHERE id = $1 FOR NO KEY UPDATE NOWAIT)
+    RETURNING recipient, sent";
+
+#[tokio::main]
+async fn main() -> Result<(), BoxError> {
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+    let postgres_url = env::var("POSTGRES_URL").or(Err("set POSTGRES_URL"))?;
+    // A failover can leave the idle connections silent, and each would then time out one load.
+    let pool_options = PgPoolOptions::new().idle_timeout(Duration::from_secs(5));
+    let db = pool_options.connect(&postgres_url).await?;
+    let redis_url = env::var("REDIS_URL").unwrap_or("redis://127.0.0.1".into());
+    let redis = RedisRegistry::connect(redis_url).await?;
+    let config = Config::partitioned("mail-sender", 251)?;
+    let options = JobOptions::new(JOB_LIMIT, JOB_TIMEOUT)?;
+    let peers = discover(redis, config)?.with_graceful_shutdown(shutdown_signal());
+    let load = |partitions, skipped| unsent(&db, partitions, skipped);
+    peers.run_jobs(&options, load, |id, (), _permit| send(&db, id)).await;
+    Ok(())
+}
+
+/// Loads this worker's mail, without the ids that are running or have just failed.
+async fn unsent(
+    db: &sqlx::PgPool,
+    partitions: Vec<i32>,
+    skipped: Vec<i64>,
+) -> sqlx::Result<Vec<(i64, ())>> {
+    let ids = sqlx::query_scalar(UNSENT).bind(partitions).bind(skipped);
+    Ok(ids.fetch_all(db).await?.into_iter().map(|id| (id, ())).collect())
+}
+
+async fn send(db: &PgPool, id: i64) -> Result<(), BoxError> {
+    // Stamp the row first, so that a mail that hangs or fails goes to the back of the queue.
+    let row: Option<(String, bool)> = sqlx::query_as(STAMP).bind(id).fetch_optional(db).await?;
+    let Some((recipient, false)) = row else { return Ok(()) }; // deleted or sent since the load
+    tokio::time::sleep(Duration::from_secs(2)).await; // deliver the mail here
+    sqlx::query("UPDATE mail SET sent = true WHERE id = $1").bind(id).execute(db).await?;
+    println!("sent mail {id} to {recipient}");
+    Ok(())
+}
