@@ -9,6 +9,7 @@ mod postgres_server;
 mod proxy;
 mod redis_server;
 mod sentinel;
+mod writable_replica;
 
 pub use cluster::{RedisCluster, SlotMigration};
 pub use database::TestDatabase;
@@ -19,6 +20,7 @@ pub use postgres_server::PostgresServer;
 pub use proxy::FaultProxy;
 pub use redis_server::RedisServer;
 pub use sentinel::{Sentinel, SentinelSetup};
+pub use writable_replica::WritableReplica;
 
 /// Ends the panic about a missing server. Plain `cargo test` stops at the first package that fails,
 /// so it never reaches the core.

@@ -101,6 +101,17 @@ fn drain_lists_the_workers_for_a_bad_name_and_refuses_the_last_undrained_worker(
     }
 }
 
+#[test]
+fn a_drain_that_is_sent_to_a_writable_replica_fails() {
+    let store = Store::Redis(RedisServer::start());
+    let _members = ["a", "b"].map(|name| member(&store, name));
+    let Store::Redis(server) = &store else { unreachable!() };
+    server.command::<()>(&["CONFIG", "SET", "replica-read-only", "no"]);
+    server.command::<()>(&["REPLICAOF", "127.0.0.1", &server.port().to_string()]);
+    let drain = start(&store.url(), "drain", &["a", "--timeout=0s"]);
+    expect_exit(drain, FAILURE, "READONLY this server is a replica: connect to its primary");
+}
+
 fn member<'a>(store: &'a Store, name: &str) -> Worker<'a> {
     let mut worker = Worker::new(store, name, 4);
     worker.ask(Says::Stays, "");

@@ -95,7 +95,7 @@ local MEMBER_GENERATION = '^m %d+ %d+ %d+ (%d+)' -- luacheck: ignore 211 (unused
 local QUIET_MORE = '^%x+ %d+ %d+ %-1 %d+ (%d+) %d+ %d+ %d+ %d+ %d+ (%S+)' -- luacheck: ignore 211 (unused in the view script)
 
 -- Matches the id of the era's server in `more`.
-local MORE_SERVER = '^%S+' -- luacheck: ignore 211 (unused in the view script)
+local MORE_SERVER = '^%S+'
 
 -- Matches `more`, and captures the greatest fencing token.
 local MORE_TOKEN = '^%S+ (%d+)' -- luacheck: ignore 211 (unused in the view script)

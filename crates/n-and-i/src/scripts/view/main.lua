@@ -13,6 +13,16 @@ elseif not (more and layout.is_known(header)) then
   return redis.error_reply('BADGUARD ' .. key .. ' holds a lease table of an unknown format')
 end
 
+-- A write to a replica would be lost. Reads pass, because a gateway may stay on a replica. A server
+-- without a replication id may lack INFO, so it is not asked.
+local is_write = verb == 'publish' or verb == 'report' or verb == 'propose' or verb == 'command'
+if is_write and match(more, MORE_SERVER) ~= NO_SERVER_ID then
+  local replica_error = refuse_replica(try('INFO', 'replication'))
+  if replica_error then
+    return replica_error
+  end
+end
+
 if verb == 'publish' or verb == 'report' then
   local worker = ARGV[2]
   local note_number = ARGV[3]
