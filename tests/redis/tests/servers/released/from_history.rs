@@ -75,15 +75,16 @@ async fn a_group_with_the_pairs_scripts_of_33865cb8_is_upgraded_and_rolled_back(
     upgrade_and_roll_back(Release::of("33865cb8"), config().with_gap(0.4).unwrap()).await;
 }
 
+/// They are the same since `078681eb`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_with_the_pairs_scripts_of_078681eb_is_upgraded_and_rolled_back() {
-    upgrade_and_roll_back(Release::of("078681eb"), config().with_gap(0.4).unwrap()).await;
+async fn a_group_with_the_pairs_scripts_of_2d784b66_is_upgraded_and_rolled_back() {
+    upgrade_and_roll_back(Release::of("2d784b66"), config().with_gap(0.4).unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long run in real time"]
 async fn groups_on_a_server_without_an_id_are_upgraded_and_rolled_back() {
-    for release in ["46ec94ab", "33865cb8", "078681eb"].map(Release::of) {
+    for release in ["46ec94ab", "33865cb8", "2d784b66"].map(Release::of) {
         let pairs = config().with_gap(0.4).unwrap();
         upgrade_and_roll_back_on(RedisServer::start_without_id(), release, pairs).await;
         let partitions = config().with_partitions(12).unwrap();
@@ -184,4 +185,5 @@ groups_with_partitions!(of_bb351fdb, "bb351fdb");
 groups_with_partitions!(of_bd156259, "bd156259");
 groups_with_partitions!(of_a8f72b1e, "a8f72b1e");
 groups_with_partitions!(of_46ec94ab, "46ec94ab");
-groups_with_partitions!(of_33865cb8, "33865cb8");
+// The scripts for partitions are the same since `33865cb8`.
+groups_with_partitions!(of_2d784b66, "2d784b66");
