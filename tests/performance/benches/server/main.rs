@@ -1,6 +1,6 @@
 //! Measures what requests cost Redis, compared with an `INCR`.
 //!
-//! `cargo bench -p n-and-i-performance --bench server` takes about seven minutes. With
+//! `cargo bench -p n-and-i-performance --bench server` takes about nine minutes. With
 //! `-- renewals`, `-- released`, `-- longest`, `-- crowd` or `-- rollout` it measures only that.
 
 mod crowd;

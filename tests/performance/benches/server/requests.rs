@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use n_and_i::scripts::{Call, parse};
 use n_and_i::{Config, Group, IdempotencyKey, Request, ServerTime, Stamp, WorkerId};
 use n_and_i_performance::{Requests, load, run_in_batches_of};
-use n_and_i_test_support::RedisServer;
+use n_and_i_test_support::{RedisServer, eventually};
 use redis::Cmd;
 
 use super::used;
@@ -19,9 +19,27 @@ const ROUNDS: u128 = 4;
 
 pub(crate) fn measure() {
     eprintln!(
-        "Measuring requests takes about two minutes, as each round waits for a new interval."
+        "Measuring requests takes about four minutes, as each round waits for a new interval."
     );
-    let server = RedisServer::start();
+    for replicas in [0, 2] {
+        let primary = RedisServer::start_with(&["--repl-diskless-sync-delay", "0"]);
+        let _replicas: Vec<_> = (0..replicas).map(|_| start_replica(&primary)).collect();
+        println!("\nWith {replicas} replicas:\n");
+        measure_on(&primary);
+    }
+}
+
+fn start_replica(primary: &RedisServer) -> RedisServer {
+    let replica =
+        RedisServer::start_with(&["--replicaof", "127.0.0.1", &primary.port().to_string()]);
+    eventually("the replica follows", || {
+        let info: String = replica.command(&["INFO", "replication"]);
+        info.contains("master_link_status:up").then_some(())
+    });
+    replica
+}
+
+fn measure_on(server: &RedisServer) {
     let mut connection = server.client().get_connection().expect("the server is there");
     let mut leases = Vec::new();
     for (size, count) in GROUPS {
@@ -43,9 +61,9 @@ pub(crate) fn measure() {
         thread::sleep(Duration::from_secs_f64(length - now.as_secs_f64() % length));
         let at_a_time = if round % 2 == 0 { 16 } else { 1 };
         let mut take = |way: String, commands: &[Cmd], answer: &str| {
-            let before = used(&server);
+            let before = used(server);
             let answers = run_in_batches_of(at_a_time, commands, &mut connection);
-            let after = used(&server);
+            let after = used(server);
             assert!(round < 2 || answers.iter().all(|found| found.starts_with(answer)), "{way}");
             let count = f64::from(u32::try_from(commands.len()).expect("some thousands"));
             let each: [f64; 3] = std::array::from_fn(|at| (after[at] - before[at]) / count);
