@@ -194,7 +194,7 @@ async fn each_bad_partition_is_listed_with_its_own_error() {
         status.failing.iter().map(|failing| (failing.partition(), failing.error())).collect();
     let expected = [
         (3, "loading tasks failed: cannot be decoded"),
-        (30, "loading tasks failed: timed out after 30s"),
+        (30, "loading tasks failed: timed out after 30s: see `TaskSource::with_timeout`"),
         (60, "loading tasks failed: panicked: a bug"),
     ];
     assert_eq!(errors, expected);

@@ -52,7 +52,7 @@ async fn a_failed_load_changes_nothing_and_is_retried() {
     let cases = [
         ("fails", "no connection"),
         ("panics", "panicked: a bug"),
-        ("hangs", "timed out after 30s"),
+        ("hangs", "timed out after 30s: see `TaskSource::with_timeout`"),
     ];
     for (behaviour, error) in cases {
         let (service, worker) = Service::start(Server::new().link(), &[(0, "a")]).await;

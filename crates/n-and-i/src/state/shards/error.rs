@@ -29,7 +29,7 @@ pub enum ShardError {
     },
     /// A save was cancelled, because it took too long. From `serve`, this means that writes may be
     /// lost.
-    #[error("saving partition {partition} timed out")]
+    #[error("saving partition {partition} timed out: see `Shards::with_save_timeout`")]
     SaveTimedOut {
         /// The partition.
         partition: i32,

@@ -65,7 +65,7 @@ async fn a_save_that_lands_after_the_reload_causes_one_conflict() {
 async fn a_failed_load_fails_only_the_callers_that_waited_for_it() {
     let cases = [
         (Fault::Reject, "rejected"),
-        (Fault::Hang, "the storage timed out after 2s"),
+        (Fault::Hang, "the storage timed out after 2s: see `KeyedState::with_storage_timeout`"),
         (Fault::Panic, "the storage panicked"),
     ];
     for (fault, cause) in cases {
