@@ -16,6 +16,7 @@ pub struct Log {
     /// The prefix of the targets to keep.
     targets: &'static str,
     panics_at: Option<&'static str>,
+    stalls_at: Option<&'static str>,
 }
 
 /// One event that was logged.
@@ -40,6 +41,12 @@ impl Log {
     /// Returns a log that panics at an event with this message.
     pub fn panicking_at(message: &'static str) -> Self {
         Self { panics_at: Some(message), ..Self::default() }
+    }
+
+    /// Returns a log that is slow at an event with this message: it calls the function that the test
+    /// has passed to [`on_stall`](crate::manual::on_stall).
+    pub fn stalling_at(message: &'static str) -> Self {
+        Self { stalls_at: Some(message), ..Self::default() }
     }
 
     /// Removes the events so far, and returns each as `LEVEL message field=value`. All must be from
@@ -78,7 +85,7 @@ impl Default for Log {
         // the event for this log too.
         static SECOND: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::new()));
         LazyLock::force(&SECOND);
-        Self { events: Arc::default(), targets: "n_and_i", panics_at: None }
+        Self { events: Arc::default(), targets: "n_and_i", panics_at: None, stalls_at: None }
     }
 }
 
@@ -92,6 +99,9 @@ impl Subscriber for Log {
         event.record(&mut fields);
         let message = fields.0.remove("message").unwrap_or_default();
         assert!(self.panics_at != Some(&message), "a broken log, as this test wants it");
+        if self.stalls_at == Some(&message) {
+            crate::manual::stall();
+        }
         let (target, level) = (event.metadata().target(), *event.metadata().level());
         let event = Event { target, level, message, fields: fields.0 };
         self.events.lock().unwrap_or_else(PoisonError::into_inner).push(event);

@@ -14,6 +14,7 @@ use futures_lite::Stream;
 use n_and_i::{Change, Config, Instant, Partitions, Peers, Reason, discover};
 
 pub use driver::{Driver, Loop, Outcome, Run};
+pub(crate) use time::stall;
 pub use time::{Sleep, Time, on_stall};
 pub use workers::Workers;
 

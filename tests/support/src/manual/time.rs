@@ -22,6 +22,13 @@ pub fn on_stall(stall: impl FnOnce() + 'static) {
     STALL.set(Some(Box::new(stall)));
 }
 
+/// Calls the function from [`on_stall`], unless it has been called.
+pub(crate) fn stall() {
+    if let Some(stall) = STALL.take() {
+        stall();
+    }
+}
+
 /// The manual clock. Clones share their time. It reuses its timers, so a test can count a worker's
 /// allocations.
 #[derive(Clone, Default, Debug)]
@@ -116,9 +123,7 @@ impl Time {
 impl Runtime for Time {
     fn now(&self) -> Instant {
         let now = self.reading();
-        if STALLS.replace(false)
-            && let Some(stall) = STALL.take()
-        {
+        if STALLS.replace(false) {
             stall();
         }
         now
