@@ -93,7 +93,7 @@ where
     ticks(100).await;
 }
 
-fn server_time() -> ServerTime {
+pub fn server_time() -> ServerTime {
     let since_epoch = Duration::from_secs(1 << 30) + TICK * now();
     ServerTime::from_micros(since_epoch.as_micros().try_into().unwrap())
 }

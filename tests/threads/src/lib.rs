@@ -8,6 +8,7 @@ mod search;
 
 mod scenarios {
     mod batcher;
+    mod jobs;
     mod keyed;
     mod leases;
     mod permits;
