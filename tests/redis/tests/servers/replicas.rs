@@ -8,7 +8,7 @@ use n_and_i::{Config, HandOff, RegistrationError, Registry, Timing, WorkerId};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{Group, RedisServer, Sharing, WritableReplica, quick_pairs};
 
-use super::refusals::{all, ask};
+use super::refusals::{First, all, ask};
 use super::{group, register};
 
 const WORKER: WorkerId = WorkerId::from_u128(1);
@@ -39,7 +39,8 @@ fn assert_refused(error: RegistrationError) {
     let RegistrationError::NotExecuted(cause) = error else { panic!("{error:?}") };
     let text = cause.to_string();
     assert!(is_of_another_server(&text), "{text}");
-    assert!(text.contains("connect to its primary") && text.contains("promote"), "{text}");
+    let remedies = "connect to its primary. If no worker uses the primary, you can promote";
+    assert!(text.contains(remedies), "{text}");
 }
 
 /// Lets `WORKER` join a group with partitions. Returns the group, and a view request of each kind
@@ -104,6 +105,45 @@ async fn a_writable_replica_shows_the_view_but_stores_no_note_plan_or_command() 
         let writes_before = count_writes(&server);
         registry.view(&group, request).await.unwrap();
         assert!(count_writes(&server) > writes_before);
+    }
+}
+
+/// Each failover leaves such a replica behind, and promoting it again would make a second primary.
+#[tokio::test]
+async fn the_error_of_a_read_only_replica_suggests_no_promotion() {
+    let server = RedisServer::start();
+    demote(&server);
+    let error = register(&RedisRegistry::from_client(server.client())).await.unwrap_err();
+    let RegistrationError::NotExecuted(cause) = error else { panic!("{error:?}") };
+    assert!(cause.to_string().ends_with("connect to its primary"), "{cause}");
+}
+
+/// Redis does not replicate users, so the primary can allow `INFO` while its replica denies it.
+#[tokio::test]
+async fn a_replica_that_denies_info_serves_no_new_worker_of_a_running_group() {
+    let (server, registry) = start_writable();
+    let counted = [("pairs", None), ("legacy", Some(12))]
+        .map(|(name, count)| group(name, Timing::MAX_INTERVAL, count));
+    for group in &counted {
+        ask(&registry, group, First::Counted).await.unwrap();
+    }
+    let (table, _) = join_lease_table(&registry).await;
+    let Ok(ViewReply::View(view)) = registry.view(&table, ViewRequest::Read).await else {
+        panic!("no view")
+    };
+    demote(&server);
+    server.command::<()>(&["ACL", "SETUSER", "default", "-info"]);
+
+    let mut errors = Vec::new();
+    for group in &counted {
+        errors.push(ask(&registry, group, First::Counted).await.unwrap_err());
+    }
+    let mut request = partitions::Request::new(WorkerId::from_u128(2), Says::Stays);
+    request.era = Some(view.era);
+    errors.push(registry.lease(&table, request).await.unwrap_err());
+    for error in errors {
+        assert!(matches!(error, RegistrationError::Configuration(_)), "{error:?}");
+        assert!(error.to_string().to_lowercase().contains("info"), "{error}");
     }
 }
 

@@ -14,10 +14,12 @@ elseif not (more and layout.is_known(header)) then
 end
 
 -- A write to a replica would be lost. Reads pass, because a gateway may stay on a replica. A server
--- without a replication id may lack INFO, so it is not asked.
+-- without a replication id may lack INFO, so it is not asked. No lease depends on the view, so a
+-- user whose ACL denies INFO may write too.
 local is_write = verb == 'publish' or verb == 'report' or verb == 'propose' or verb == 'command'
 if is_write and match(more, MORE_SERVER) ~= NO_SERVER_ID then
-  local replica_error = refuse_replica(try('INFO', 'replication'))
+  local info = try('INFO', 'replication')
+  local replica_error = not info.err and refuse_replica(info)
   if replica_error then
     return replica_error
   end
