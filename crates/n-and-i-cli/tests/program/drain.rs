@@ -108,8 +108,10 @@ fn a_drain_that_is_sent_to_a_writable_replica_fails() {
     let Store::Redis(server) = &store else { unreachable!() };
     server.command::<()>(&["CONFIG", "SET", "replica-read-only", "no"]);
     server.command::<()>(&["REPLICAOF", "127.0.0.1", &server.port().to_string()]);
-    let drain = start(&store.url(), "drain", &["a", "--timeout=0s"]);
-    expect_exit(drain, FAILURE, "READONLY this server is a replica: connect to its primary");
+    let error = "READONLY this server is a replica: connect to its primary";
+    expect_exit(start(&store.url(), "drain", &["a", "--timeout=0s"]), FAILURE, error);
+    // The operator sees the error long before the timeout.
+    start(&store.url(), "drain", &["a", "--timeout=1h"]).wait_for_error(error);
 }
 
 fn member<'a>(store: &'a Store, name: &str) -> Worker<'a> {
