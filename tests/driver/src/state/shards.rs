@@ -261,7 +261,11 @@ async fn a_save_that_never_succeeds_fails_the_shutdown() {
     let panics: fn(&mut Stored) = |stored| stored.panics = true;
     for (fault, message) in [
         (fails, "the storage is away"),
-        (hangs, "saving partition 0 timed out: see `Shards::with_save_timeout`"),
+        (
+            hangs,
+            "saving partition 0 timed out: see `Shards::with_save_timeout` and \
+             `Config::with_time_to_finish`",
+        ),
         (panics, "saving partition 0 panicked"),
     ] {
         let (registry, storage) = (Server::new().link().with_views(), Storage::default());

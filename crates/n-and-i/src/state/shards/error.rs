@@ -29,7 +29,10 @@ pub enum ShardError {
     },
     /// A save was cancelled, because it took too long. From `serve`, this means that writes may be
     /// lost.
-    #[error("saving partition {partition} timed out: see `Shards::with_save_timeout`")]
+    #[error(
+        "saving partition {partition} timed out: see `Shards::with_save_timeout` and \
+         `Config::with_time_to_finish`"
+    )]
     SaveTimedOut {
         /// The partition.
         partition: i32,
