@@ -109,9 +109,15 @@ fn a_drain_that_is_sent_to_a_writable_replica_fails() {
     server.command::<()>(&["CONFIG", "SET", "replica-read-only", "no"]);
     server.command::<()>(&["REPLICAOF", "127.0.0.1", &server.port().to_string()]);
     let error = "READONLY this server is a replica: connect to its primary";
-    expect_exit(start(&store.url(), "drain", &["a", "--timeout=0s"]), FAILURE, error);
-    // The operator sees the error long before the timeout.
-    start(&store.url(), "drain", &["a", "--timeout=1h"]).wait_for_error(error);
+    let output = expect_exit(start(&store.url(), "drain", &["a", "--timeout=0s"]), FAILURE, error);
+    assert!(!output.contains("Retrying"), "{output}");
+
+    // The operator sees the error long before the timeout, and only once.
+    let drain = start(&store.url(), "drain", &["a", "--timeout=1h"]);
+    drain.wait_for_error(error);
+    let calls = server.calls("evalsha");
+    eventually("it has retried", || (server.calls("evalsha") > calls + 6).then_some(()));
+    assert_eq!(drain.stderr().iter().filter(|line| line.contains(error)).count(), 1);
 }
 
 fn member<'a>(store: &'a Store, name: &str) -> Worker<'a> {
