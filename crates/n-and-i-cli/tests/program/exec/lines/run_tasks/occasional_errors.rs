@@ -5,6 +5,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use n_and_i_test_support::{RedisServer, eventually};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::{Files, OPTIONS, Settings, USUAL};
@@ -23,8 +24,8 @@ struct Language {
     source: &'static str,
 }
 
-/// In both programs, `read` prints its outcome. It fails while the file `dead` exists, and otherwise
-/// in two of three calls, but not in the first. `start` marks each run of the task.
+/// In both programs, `read` obeys the files `hangs` and `dead`. Without them, it fails in two of three
+/// calls, but not in the first. The line `start` marks each run of the task.
 const LANGUAGES: [Language; 2] = [
     Language {
         tag: "python",
@@ -37,6 +38,9 @@ from run_tasks import run_tasks
 calls = itertools.count()
 
 async def read(device):
+    if os.path.exists("hangs"):
+        print("hanging", flush=True)
+        await asyncio.sleep(600)
     if os.path.exists("dead") or next(calls) % 3 > 0:
         raise OSError("no answer")
     print("success", flush=True)
@@ -61,6 +65,10 @@ import { runTasks } from "./run-tasks.mjs";
 let calls = 0;
 
 async function read(device, signal) {
+  if (existsSync("hangs")) {
+    console.log("hanging");
+    await sleep(600_000, null, { signal });
+  }
   if (existsSync("dead") || calls++ % 3 > 0) throw new Error("no answer");
   console.log("success");
 }
@@ -110,7 +118,7 @@ impl Poller {
 }
 
 fn survives_a_flaky_receiver_and_shows_a_dead_one(language: &Language) {
-    let poller = Poller::start(language);
+    let mut poller = Poller::start(language);
     // That is more errors than one run may have in a row.
     eventually("four calls succeed", || (poller.count("success") >= 4).then_some(()));
     assert_eq!(poller.count("start"), 1);
@@ -121,8 +129,17 @@ fn survives_a_flaky_receiver_and_shows_a_dead_one(language: &Language) {
     eventually("inspect names the failure", || poller.is_reported_as_failing().then_some(()));
     assert_eq!(poller.count("no answer"), tolerated, "a run without a success raises at once");
 
+    let successes = poller.count("success");
     poller.files.remove("dead");
+    eventually("a call succeeds", || (poller.count("success") > successes).then_some(()));
     eventually("inspect is content", || (!poller.is_reported_as_failing()).then_some(()));
+
+    poller.files.write("hangs", &Value::Null);
+    eventually("a call hangs", || (poller.count("hanging") > 0).then_some(()));
+    let errors = poller.count("device 0:");
+    poller.worker.signal(Signal::TERM);
+    poller.worker.end();
+    assert_eq!(poller.count("device 0:"), errors, "a cancelled call is no error");
 }
 
 #[test]
