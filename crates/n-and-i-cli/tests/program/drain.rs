@@ -118,6 +118,9 @@ fn a_drain_that_is_sent_to_a_writable_replica_fails() {
     let calls = server.calls("evalsha");
     eventually("it has retried", || (server.calls("evalsha") > calls + 6).then_some(()));
     assert_eq!(drain.stderr().iter().filter(|line| line.contains(error)).count(), 1);
+    server.suspend();
+    let is_new = |line: &String| line.contains("Retrying") && !line.contains(error);
+    eventually("it prints another error too", || drain.stderr().into_iter().find(is_new));
 }
 
 fn member<'a>(store: &'a Store, name: &str) -> Worker<'a> {

@@ -67,7 +67,8 @@ let calls = 0;
 async function read(device, signal) {
   if (existsSync("hangs")) {
     console.log("hanging");
-    await sleep(600_000, null, { signal });
+    // Some clients report a cancellation with an error of their own.
+    await sleep(600_000, null, { signal }).catch(() => Promise.reject(new Error("cancelled")));
   }
   if (existsSync("dead") || calls++ % 3 > 0) throw new Error("no answer");
   console.log("success");
@@ -136,10 +137,10 @@ fn survives_a_flaky_receiver_and_shows_a_dead_one(language: &Language) {
 
     poller.files.write("hangs", &Value::Null);
     eventually("a call hangs", || (poller.count("hanging") > 0).then_some(()));
-    let errors = poller.count("device 0:");
     poller.worker.signal(Signal::TERM);
     poller.worker.end();
-    assert_eq!(poller.count("device 0:"), errors, "a cancelled call is no error");
+    let output = [poller.worker.stdout(), poller.worker.stderr()].concat();
+    assert_eq!(count(&output, "Error: cancelled"), 0, "a cancelled call is no error");
 }
 
 #[test]
