@@ -20,6 +20,7 @@ mod v0_1_18;
 mod v0_1_19;
 mod v0_1_2;
 mod v0_1_20;
+mod v0_1_21;
 mod v0_1_3;
 mod v0_1_5;
 mod v0_1_6;

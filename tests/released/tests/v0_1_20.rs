@@ -1,12 +1,10 @@
 //! An adapter that was written for `c2acb50e`, and so knows no echo, works with the current code.
-//! That release's own build is tested in `mixed_pairs.rs`, `balancing.rs` and
-//! `v0_1_1/rolling_update.rs`.
 
 use std::time::Duration;
 
 use n_and_i::partitions::{self, Says, ViewRequest};
 use n_and_i::scripts::{self, Answer, Call, Client};
-use n_and_i::{Config, HandOff, RegistrationError, Request, Stamp, WorkerId};
+use n_and_i::{Config, HandOff, RegistrationError, Registry, Request, Stamp, WorkerId};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{Group, RedisServer, Sharing};
 
@@ -64,10 +62,15 @@ async fn the_adapter_sees_the_calls_and_replies_of_its_release() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_adapter_shares_a_group_with_ours() {
-    async fn share<S: Sharing>(config: Config<S>) {
+    share_groups_with_ours(Adapter::new).await;
+}
+
+/// Runs an adapter beside `RedisRegistry`, with pairs and with partitions.
+pub(crate) async fn share_groups_with_ours<R: Registry>(adapter: fn(redis::Client) -> R) {
+    async fn share<S: Sharing, R: Registry>(adapter: fn(redis::Client) -> R, config: Config<S>) {
         let server = RedisServer::start();
         let mut group = Group::of(&config);
-        group.join(Adapter::new(server.client()), &config);
+        group.join(adapter(server.client()), &config);
         let ours = group.join(RedisRegistry::from_client(server.client()), &config);
         group.settled().await;
         group.leave(ours).await;
@@ -76,7 +79,7 @@ async fn the_adapter_shares_a_group_with_ours() {
     }
     let config = Config::new("mixed", Duration::from_secs(1)).unwrap();
     tokio::join!(
-        share(config.clone().with_gap(0.4).unwrap()),
-        share(config.with_partitions(12).unwrap())
+        share(adapter, config.clone().with_gap(0.4).unwrap()),
+        share(adapter, config.with_partitions(12).unwrap())
     );
 }
