@@ -1,6 +1,7 @@
 //! Under faults, tasks stay exclusive, work goes on, and no process leaks.
 
 use std::fs;
+use std::process::{Command, Stdio};
 
 use n_and_i_test_support::{RedisServer, eventually};
 use rustix::process::{Pid, Signal, kill_process};
@@ -80,6 +81,15 @@ impl Group {
         let expected: Vec<_> = (0..count).map(|i| format!("{i}/{count}")).collect();
         eventually(&format!("{count} settle"), || (self.log.shares() == expected).then_some(()));
     }
+
+    /// Asserts that no task has had two owners, and that no program is left.
+    fn assert_exclusive_and_gone(&self) {
+        let log = self.log.entries();
+        assert!(log.iter().all(|entry| entry.what != "CONFLICT"), "{log:#?}");
+        for entry in log {
+            assert!(!runs(entry.pid), "left behind: {entry:?}");
+        }
+    }
 }
 
 /// A late renewal may restart any program at any time, so the test does not follow single runs.
@@ -123,9 +133,37 @@ fn no_task_has_two_owners_through_kills_freezes_and_a_redis_outage() {
     for mut supervisor in [third, fourth] {
         supervisor.end();
     }
-    let log = group.log.entries();
-    assert!(log.iter().all(|entry| entry.what != "CONFLICT"), "{log:#?}");
-    for entry in log {
-        assert!(!runs(entry.pid), "left behind: {entry:?}");
+    group.assert_exclusive_and_gone();
+}
+
+/// Starts processes that sleep until the result is dropped, which closes their input.
+fn start_sleepers(count: u32) -> Program {
+    let script = format!("exec 3<&0; for _ in $(seq {count}); do read _ <&3 & done; echo asleep");
+    let sleepers = Program::run(Command::new("sh").args(["-c", &script]).stdin(Stdio::piped()));
+    sleepers.wait_for("asleep");
+    sleepers
+}
+
+#[test]
+#[ignore = "real fault scenario"]
+fn among_thousands_of_processes_no_task_has_two_owners_if_programs_ignore_sigterm() {
+    let _sleepers = start_sleepers(5_000);
+    let group = Group { server: RedisServer::start(), log: TaskLog::new() };
+    let mut first = group.start("stubborn");
+    let second = group.start("stubborn");
+    group.settle(2);
+
+    let third = group.start("stubborn");
+    group.settle(3);
+
+    first.signal(Signal::TERM);
+    group.settle(2);
+    first.end();
+
+    second.signal(Signal::TERM);
+    third.signal(Signal::TERM);
+    for mut supervisor in [second, third] {
+        supervisor.end();
     }
+    group.assert_exclusive_and_gone();
 }
