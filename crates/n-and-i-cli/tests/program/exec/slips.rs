@@ -8,7 +8,8 @@ use rustix::process::Signal;
 
 use crate::child::Program;
 use crate::exec::faults::{children, worker};
-use crate::exec::timing::{LONG_INTERVAL, vacant_server};
+use crate::exec::modes::{Mode, in_modes};
+use crate::exec::timing::{DRAIN_INTERVAL, LONG_INTERVAL, vacant_server};
 use crate::exec::{DRAINS, GOES_ON, send, shell, start_shell};
 
 const INHERITS: &str = "program inherits variables of the other way of sharing";
@@ -63,28 +64,36 @@ fn a_prefix_with_a_carriage_return_causes_a_warning_but_still_works() {
     worker.wait_for("started");
 }
 
-#[test]
-fn a_healthy_rollout_logs_no_misconfiguration_warning() {
-    for options in [&["-v"][..], &["-v", "--partitions=2"], &["-v", "--partitions=2", "--each"]] {
-        let server = RedisServer::start();
-        let mut old = start_shell(&server, "500ms", options, DRAINS);
+/// Replaces a worker by another, and asserts that neither logs any of these warnings.
+fn assert_quiet_rollout(interval: &str, warnings: &[&str]) {
+    in_modes(&[Mode::Pairs, Mode::Partitions, Mode::Each], |mode| {
+        let server = mode.server();
+        let start = || Program::run(&mut mode.shell(&server, interval, &["-v"], DRAINS));
+        let mut old = start();
         old.wait_for("started");
-        let new = start_shell(&server, "500ms", options, DRAINS);
+        let new = start();
         new.wait_for_error("discover started");
         old.signal(Signal::TERM);
         old.end();
         new.wait_for("started");
-        for slip in [
-            INHERITS,
-            STRAY,
-            CUT_SHORT,
-            "change was read late",
-            "interval is very long",
-            "work returned early",
-        ] {
-            assert_eq!([lines_with(&old, slip), lines_with(&new, slip)].concat(), [""; 0]);
+        for warning in warnings {
+            assert_eq!([lines_with(&old, warning), lines_with(&new, warning)].concat(), [""; 0]);
         }
-    }
+    });
+}
+
+#[test]
+fn a_healthy_rollout_logs_no_misconfiguration_warning() {
+    let warnings = [INHERITS, STRAY, CUT_SHORT, "interval is very long", "work returned early"];
+    assert_quiet_rollout("500ms", &warnings);
+}
+
+/// A change counts as late a quarter of an interval after its deadline. With this interval, that
+/// leaves several seconds for a stall of the machine.
+#[test]
+#[ignore = "long run in real time"]
+fn a_healthy_rollout_reads_no_change_late() {
+    assert_quiet_rollout(DRAIN_INTERVAL, &["change was read late"]);
 }
 
 #[test]
