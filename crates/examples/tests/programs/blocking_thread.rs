@@ -12,7 +12,7 @@ use n_and_i::partitions::{Note, Phase, View, ViewReply, ViewRequest, WorkerView}
 use n_and_i::placement::Summary;
 use n_and_i::{Config, Handle, Owner, Partition, Partitions, Registry, WorkerId, boot_time};
 use n_and_i_redis::RedisRegistry;
-use n_and_i_test_support::{Ledger, Process, RedisServer, Tenure, eventually, example};
+use n_and_i_test_support::{FaultProxy, Ledger, Process, RedisServer, Tenure, eventually, example};
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
 
@@ -120,6 +120,29 @@ fn no_partition_is_worked_on_twice_at_once() {
         (all.len() > 500).then_some(all)
     });
     assert_exclusive(all);
+}
+
+#[test]
+#[ignore = "real fault scenario"]
+fn a_worker_refuses_a_grant_that_was_meant_for_another() {
+    let server = RedisServer::start();
+    let proxy = FaultProxy::start(server.port());
+    let url = format!("redis://127.0.0.1:{}", proxy.port());
+    let job_millis = 200;
+    let start = || Process::start(command(&url, job_millis).env("BY_COUNT", "1"));
+    let owner = start();
+    share(&[&owner]);
+
+    // From now on, each worker gets the replies to the other's requests too.
+    proxy.shift_all_replies();
+    let newcomer = start();
+    let workers = [&owner, &newcomer];
+    eventually("both refuse foreign replies, until the owner's lease expires", || {
+        assert_exclusive(workers.iter().flat_map(|worker| jobs(worker, job_millis)).collect());
+        let refuse = workers.iter().all(|worker| worker.says("the reply is another command's"));
+        (refuse && owner.says("owns 0 partitions")).then_some(())
+    });
+    assert_eq!(jobs(&newcomer, job_millis), [] as [Job; 0], "it has worked on a foreign grant");
 }
 
 #[test]
