@@ -1,5 +1,5 @@
 //! A service that uses redis-rs with native TLS, and enables no TLS feature of ours, as the manual
-//! advises. `.ci/outside` runs it in a directory with `tls.crt` and `tls.key`.
+//! advises. `.ci/outside` runs it in a directory with the certificates and keys of four servers.
 
 use std::{error::Error, path, time::Duration};
 
@@ -8,19 +8,52 @@ use n_and_i_test_support::{Port, RedisServer};
 use n_and_i_tokio::{Config, discover};
 use tokio::time::timeout;
 
+const PATIENCE: Duration = Duration::from_secs(180);
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    check_that_both_connect().await?;
+
+    // The remedies depend on OpenSSL's words.
+    let [reissue, trust] = ["subjectAltName", "SSL_CERT_FILE"];
+    check_remedy("expired", "127.0.0.1", reissue, trust).await?;
+    check_remedy("misnamed", "127.0.0.1", reissue, trust).await?;
+    check_remedy("misnamed", "localhost", reissue, trust).await?;
+    check_remedy("untrusted", "127.0.0.1", trust, reissue).await
+}
+
+/// Starts a Redis that presents `NAME.crt` on the returned port.
+fn start_server(name: &str) -> Result<(RedisServer, Port), Box<dyn Error>> {
     let port = Port::claim();
-    let _server = RedisServer::start_with(&[
+    let server = RedisServer::start_with(&[
         "--tls-port",
         &port.number().to_string(),
         "--tls-cert-file",
-        &path::absolute("tls.crt")?.to_string_lossy(),
+        &path::absolute(format!("{name}.crt"))?.to_string_lossy(),
         "--tls-key-file",
-        &path::absolute("tls.key")?.to_string_lossy(),
+        &path::absolute(format!("{name}.key"))?.to_string_lossy(),
         "--tls-auth-clients",
         "no",
     ]);
+    Ok((server, port))
+}
+
+async fn check_remedy(
+    certificate: &str,
+    host: &str,
+    right_remedy: &str,
+    wrong_remedy: &str,
+) -> Result<(), Box<dyn Error>> {
+    let (_server, port) = start_server(certificate)?;
+    let url = format!("rediss://{host}:{}", port.number());
+    let refusal = timeout(PATIENCE, RedisRegistry::connect(url)).await?.expect_err(certificate);
+    let message = refusal.to_string();
+    assert!(message.contains(right_remedy) && !message.contains(wrong_remedy), "{message}");
+    Ok(())
+}
+
+async fn check_that_both_connect() -> Result<(), Box<dyn Error>> {
+    let (_server, port) = start_server("good")?;
     let url = format!("rediss://127.0.0.1:{}", port.number());
 
     let config =
@@ -29,7 +62,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut own = client.get_multiplexed_async_connection_with_config(&config).await?;
     redis::cmd("PING").exec_async(&mut own).await?;
 
-    timeout(Duration::from_secs(180), get_a_lease(&url)).await?
+    timeout(PATIENCE, get_a_lease(&url)).await?
 }
 
 async fn get_a_lease(url: &str) -> Result<(), Box<dyn Error>> {
