@@ -1,6 +1,6 @@
 //! The URLs of servers and of sentinels, damaged or with an unescaped password.
 
-use n_and_i_lease_table_tests::damage::{assert_hides_password, search};
+use n_and_i_lease_table_tests::damage::{assert_hides_password, reveals, search};
 use n_and_i_redis::Locator;
 
 /// Each URL's text before its password, and after the `@`.
@@ -88,7 +88,7 @@ fn an_escaped_at_sign_marks_a_password_only_in_the_host() {
         "redis+sentinel://sesame%40one,two,three/service",
     ] {
         let shown = shown(url);
-        assert!(shown.contains("misplaced") && !shown.contains("sesame"), "{shown}");
+        assert!(shown.contains("misplaced") && !reveals(&shown, "sesame"), "{shown}");
     }
     for url in [
         "redis://me%40example:open%40sesame@host",

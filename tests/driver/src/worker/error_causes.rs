@@ -11,6 +11,7 @@ use n_and_i::{
     BoxError, Handle, KeyedState, Partitions, Peers, Registry, Save, SaveError, Shards, Storage,
     TaskSource,
 };
+use n_and_i_lease_table_tests::damage::reveals;
 use n_and_i_test_support::Server;
 use n_and_i_test_support::paused::{join, partitions, pass};
 use tracing::subscriber::{DefaultGuard, set_default};
@@ -77,7 +78,7 @@ impl Operator {
 
 #[track_caller]
 fn assert_has_no_cause(text: &str) {
-    assert!(text.contains(CONTEXT) && !text.contains(SECRET), "{text}");
+    assert!(text.contains(CONTEXT) && !reveals(text, SECRET), "{text}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,6 +4,7 @@ use std::future::ready;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use n_and_i_lease_table_tests::damage::reveals;
 use n_and_i_postgres::PostgresRegistry;
 use n_and_i_test_support::{Log, PostgresServer};
 use sqlx::PgPool;
@@ -60,7 +61,7 @@ async fn an_old_connection_stays_in_use_until_a_new_one_logs_in_with_the_rotated
     *token.lock().unwrap() = Ok("hunter2");
     renew_until(&mut client, &log, async || ask(&admin, &old).await == "0").await;
     let mut events = log.events().into_iter().map(|event| format!("{event:?}"));
-    assert!(!events.any(|event| event.contains("hunter") && !event.contains("ROLE worker")));
+    assert!(!events.any(|event| reveals(&event, "hunter") && !event.contains("ROLE worker")));
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use n_and_i::Storage;
+use n_and_i_lease_table_tests::damage::reveals;
 use n_and_i_postgres::PostgresStorage;
 use n_and_i_test_support::Log;
 use serde::{Deserialize, Serialize};
@@ -28,7 +29,7 @@ async fn no_statement_with_a_value_is_logged_even_if_it_is_slow() {
 
     let logged = format!("{:?}", log.events());
     assert!(logged.contains("CREATE TRIGGER"), "the pool's own statements are still logged");
-    assert!(!logged.contains("hunter2"), "{logged}");
+    assert!(!reveals(&logged, "hunter2"), "{logged}");
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

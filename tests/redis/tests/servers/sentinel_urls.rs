@@ -1,5 +1,6 @@
 //! URLs of sentinels: their credentials, and the mistakes that `RedisRegistry::connect` names.
 
+use n_and_i_lease_table_tests::damage::reveals;
 use n_and_i_redis::{ConnectError, RedisRegistry};
 use n_and_i_test_support::{RedisServer, Sentinel};
 
@@ -8,7 +9,7 @@ use super::register;
 /// Returns the error of `connect`, which must not show a password.
 async fn refused(url: &str) -> ConnectError {
     let error = RedisRegistry::connect(url).await.expect_err(url);
-    assert!(!error.to_string().contains("sesame"), "{error}");
+    assert!(!reveals(&error.to_string(), "sesame"), "{error}");
     error
 }
 

@@ -1,5 +1,6 @@
 //! URLs that do not mean what their author thinks.
 
+use n_and_i_lease_table_tests::damage::reveals;
 use n_and_i_redis::{ConnectError, RedisRegistry};
 use n_and_i_test_support::{Log, Port, RedisServer, eventually_async};
 use tracing::Level;
@@ -27,7 +28,7 @@ async fn a_database_parameter_is_ignored_with_a_warning() {
     assert_eq!(warning.level, Level::WARN);
     assert!(warning.fields["error"].contains("use database 0"), "{warning:?}");
     assert!(warning.fields["remedy"].contains("Stop all workers"), "{warning:?}");
-    assert!(!format!("{warning:?}").contains("sesame"), "{warning:?}");
+    assert!(!reveals(&format!("{warning:?}"), "sesame"), "{warning:?}");
 }
 
 /// Returns what `connect` has logged once it waits for Redis.
@@ -66,7 +67,7 @@ async fn a_password_with_unescaped_url_delimiters_is_refused_and_not_shown() {
             assert!(matches!(error, ConnectError::Url { .. }), "{url}: {error}");
             let text = error.to_string();
             assert!(text.contains("percent-encode the password"), "{url}: {text}");
-            assert!(!text.contains("sesame") && !text.contains(&digits), "{url}: {text}");
+            assert!(!reveals(&text, "sesame") && !reveals(&text, &digits), "{url}: {text}");
         }
     }
 }
@@ -81,7 +82,7 @@ async fn a_url_with_an_at_sign_in_its_query_connects_but_is_redacted_in_logs() {
     let log = log_while_waiting(&format!("redis://127.0.0.1:{digits}?a=sesame@localhost")).await;
     let text = format!("{:?}", log.events());
     assert!(text.contains("percent-encode the password"), "{text}");
-    assert!(!text.contains("sesame") && !text.contains(&digits), "{text}");
+    assert!(!reveals(&text, "sesame") && !reveals(&text, &digits), "{text}");
 }
 
 #[tokio::test]

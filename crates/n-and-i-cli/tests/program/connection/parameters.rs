@@ -1,5 +1,6 @@
 //! Parameters of a URL that other clients honour, and ours ignore.
 
+use n_and_i_lease_table_tests::damage::reveals;
 use n_and_i_test_support::RedisServer;
 
 use super::{run, worker};
@@ -17,7 +18,7 @@ fn only_a_difference_is_reported(option: &str, agreeing: &str, differing: &str) 
     let (code, output) = run("inspect", &[option, differing]);
     assert_eq!(code, Some(1), "{output}");
     assert!(output.contains("is ignored") && output.contains("Stop all workers"), "{output}");
-    assert!(!output.contains("hunter2"), "{output}");
+    assert!(!reveals(&output, "hunter2"), "{output}");
 
     // Both URLs lead to the worker's group.
     let (_, output) = run("inspect", &[option, agreeing]);

@@ -1,5 +1,6 @@
 //! How a worker is told where its group was.
 
+use n_and_i_lease_table_tests::damage::reveals;
 use n_and_i_test_support::{FaultProxy, RedisServer, TestDatabase, unique_name};
 
 use super::shell;
@@ -19,7 +20,7 @@ fn a_url_from_the_environment_reaches_neither_the_program_nor_the_output() {
     for (process, expected) in [(&mut worker, "old group has ended"), (&mut help, VARIABLE)] {
         assert!(process.end().success());
         let output = [process.stdout(), process.stderr()].concat().join("\n");
-        assert!(output.contains(expected) && !output.contains("hunter2"), "{output}");
+        assert!(output.contains(expected) && !reveals(&output, "hunter2"), "{output}");
     }
 }
 

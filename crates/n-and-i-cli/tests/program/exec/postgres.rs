@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use n_and_i::Config;
+use n_and_i_lease_table_tests::damage::reveals;
 use n_and_i_postgres::PostgresRegistry;
 use n_and_i_test_support::{PostgresServer, eventually};
 use rustix::process::Signal;
@@ -94,6 +95,6 @@ fn exec_waits_for_an_unavailable_server_and_logs_no_password() {
     let errors = wrong.stderr().join("\n");
     assert!(errors.contains("database \"postgresx\" does not exist"), "{errors}");
     for worker in [&ended, &waiting, &wrong] {
-        assert!(!worker.stderr().join("\n").contains("hunter2"), "{:?}", worker.stderr());
+        assert!(!reveals(&worker.stderr().join("\n"), "hunter2"), "{:?}", worker.stderr());
     }
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use n_and_i_lease_table_tests::damage::reveals;
 use n_and_i_test_support::{Port, RedisServer, eventually};
 use rustix::process::Signal;
 
@@ -142,7 +143,7 @@ fn wrong_credentials_end_exec_at_the_start() {
         let mut worker = Program::start(&words(&url, "1s", &[options, &WORKS].concat()));
         assert_eq!(worker.end().code(), Some(1), "{url} {options:?}");
         worker.wait_for_error("refuses the credentials");
-        assert!(!worker.stderr().concat().contains("hunter2"), "{:?}", worker.stderr());
+        assert!(!reveals(&worker.stderr().concat(), "hunter2"), "{:?}", worker.stderr());
     }
 }
 

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use n_and_i_lease_table_tests::damage::reveals;
 use n_and_i_test_support::{Port, eventually};
 
 use super::example::{PYTHON, Pollers, after_file};
@@ -44,7 +45,7 @@ fn the_rollout_of_a_broken_release_stalls_and_all_work_is_still_served() {
             None => stop_first_run(&mut new),
         }
         assert!(!new.stderr().concat().contains("worker is ready"));
-        assert!(!new.stderr().concat().contains("hunter2"));
+        assert!(!reveals(&new.stderr().concat(), "hunter2"));
     }
     pollers.expect_starts([1; 4]);
     stop_first_run(&mut old);
