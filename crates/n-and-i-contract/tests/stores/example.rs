@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use n_and_i::{Config, Registered, RegistrationError, Registry, Request, Stamp};
 use n_and_i_contract::Contract;
+use n_and_i_lease_table_tests::damage::reveals;
 use n_and_i_test_support::{FaultProxy, Port, RedisServer};
 use n_and_i_tokio::Tokio;
 
@@ -50,6 +51,22 @@ async fn the_example_recovers_from_lost_scripts_a_dead_connection_and_a_failover
     assert!(matches!(register().await, Err(RegistrationError::NotExecuted(_))));
     register().await.unwrap();
     assert_eq!(new.calls("incr"), 1);
+}
+
+#[tokio::test]
+async fn the_example_hides_a_password_that_redis_quotes() {
+    let lacks_login = ["--rename-command", "AUTH", "", "--rename-command", "HELLO", ""];
+    let server = RedisServer::start_with(&lacks_login);
+    let config = Config::new("example", Duration::from_secs(60)).unwrap();
+    for protocol in ["resp2", "resp3"] {
+        let url = format!("redis://:sesame@127.0.0.1:{}?protocol={protocol}", server.port());
+        let adapter = Adapter::new(redis::Client::open(url).unwrap());
+        let request = Request::new(config.group(), Stamp::from_u128(1), None);
+        let error = adapter.register(request).await.unwrap_err();
+        for shown in [format!("{error}"), format!("{error:?}"), format!("{error:#?}")] {
+            assert!(shown.contains("unknown command") && !reveals(&shown, "sesame"), "{shown}");
+        }
+    }
 }
 
 /// An adapter whose author has overlooked the methods that declare what it supports.
