@@ -15,7 +15,8 @@
 use std::collections::{HashMap, HashSet};
 use std::fs;
 
-use rustix::process::{Pid, getpid};
+use rustix::io::Errno;
+use rustix::process::{Pid, getpid, test_kill_process};
 
 /// Returns the processes at which a kill of all descendants of `ancestor` starts. The result is
 /// empty only if there is no descendant.
@@ -31,8 +32,8 @@ pub(super) fn roots_to_kill(ancestor: Pid, ignored: &HashSet<Pid>) -> Vec<Pid> {
     // `hidepid` can hide a process and its list, while a scan still shows its children. Repeating
     // the kill would not help: the ancestor stays, and so does a child that we may not signal, such
     // as `sudo`.
-    let are_visible = is_visible(ancestor) && children.iter().copied().all(is_visible);
-    if has_lists && are_visible { children } else { all_to_signal_once(ancestor, ignored) }
+    let is_any_hidden = is_hidden(ancestor) || children.iter().copied().any(is_hidden);
+    if has_lists && !is_any_hidden { children } else { all_to_signal_once(ancestor, ignored) }
 }
 
 /// Returns all descendants of `ancestor`, for a signal that is not repeated and so must miss none.
@@ -96,6 +97,12 @@ fn listed_children(parent: Pid) -> Vec<Pid> {
 
 fn is_visible(pid: Pid) -> bool {
     fs::exists(format!("/proc/{}/task", pid.as_raw_nonzero())).unwrap_or(false)
+}
+
+/// Returns whether the process exists, but is not visible. The supervisor often meets a process
+/// that the worker has just reaped, which is no reason for a scan.
+fn is_hidden(pid: Pid) -> bool {
+    !is_visible(pid) && test_kill_process(pid) != Err(Errno::SRCH)
 }
 
 /// The children of each process.
