@@ -87,9 +87,14 @@ async fn a_group_with_the_pairs_scripts_of_c2acb50e_is_upgraded_and_rolled_back(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_with_the_pairs_scripts_of_da407262_is_upgraded_and_rolled_back() {
+    upgrade_and_roll_back(Release::of("da407262"), config().with_gap(0.4).unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long run in real time"]
 async fn groups_on_a_server_without_an_id_are_upgraded_and_rolled_back() {
-    for release in ["46ec94ab", "33865cb8", "2d784b66", "c2acb50e"].map(Release::of) {
+    for release in ["46ec94ab", "33865cb8", "2d784b66", "c2acb50e", "da407262"].map(Release::of) {
         let pairs = config().with_gap(0.4).unwrap();
         upgrade_and_roll_back_on(RedisServer::start_without_id(), release, pairs).await;
         let partitions = config().with_partitions(12).unwrap();
@@ -193,3 +198,4 @@ groups_with_partitions!(of_46ec94ab, "46ec94ab");
 // The scripts for partitions are the same since `33865cb8`.
 groups_with_partitions!(of_2d784b66, "2d784b66");
 groups_with_partitions!(of_c2acb50e, "c2acb50e");
+groups_with_partitions!(of_da407262, "da407262");
