@@ -30,8 +30,8 @@ pub(super) fn roots_to_kill(ancestor: Pid, ignored: &HashSet<Pid>) -> Vec<Pid> {
     let has_lists = !children.is_empty() || !listed_children(getpid()).is_empty();
     children.retain(|child| !ignored.contains(child));
     // `hidepid` can hide a process and its list, while a scan still shows its children. Repeating
-    // the kill would not help: the ancestor stays, and so does a child that we may not signal, such
-    // as `sudo`.
+    // the kill would not help, because it spares the ancestor, and may not signal a child such as
+    // `sudo`.
     let is_any_hidden = is_hidden(ancestor) || children.iter().copied().any(is_hidden);
     if has_lists && !is_any_hidden { children } else { all_to_signal_once(ancestor, ignored) }
 }
