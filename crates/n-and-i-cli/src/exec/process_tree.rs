@@ -29,9 +29,9 @@ pub(super) fn roots_to_kill(ancestor: Pid, ignored: &HashSet<Pid>) -> Vec<Pid> {
     // This process has a child whenever it kills, so its list is empty only if lists do not work.
     let has_lists = !children.is_empty() || !listed_children(getpid()).is_empty();
     children.retain(|child| !ignored.contains(child));
-    // `hidepid` can hide a process and its list, while a scan still shows its children. Repeating
-    // the kill would not help, because it spares the ancestor, and may not signal a child such as
-    // `sudo`.
+    // `hidepid` can hide a process and its list, while a scan still shows its children. A repeated
+    // kill finds those children only after their parent has died. But the kill spares the ancestor,
+    // and a child such as `sudo` may refuse our signal.
     let is_any_hidden = is_hidden(ancestor) || children.iter().copied().any(is_hidden);
     if has_lists && !is_any_hidden { children } else { all_to_signal_once(ancestor, ignored) }
 }
