@@ -1,6 +1,4 @@
 //! An adapter that was written for `da407262`, and sends an `Echo`, works with the current code.
-//! That release's own build is tested in `mixed_pairs.rs`, `balancing.rs` and
-//! `v0_1_1/rolling_update.rs`.
 
 // The example of `scripts::Client` in that release.
 mod adapter;
