@@ -14,5 +14,6 @@ mod scenarios {
     mod permits;
     mod shards;
     mod tasks;
+    mod unread;
     mod wakers;
 }
