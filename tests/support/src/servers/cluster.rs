@@ -159,6 +159,22 @@ impl RedisCluster {
         let node = &mut self.nodes[number];
         node.live = false;
         node.server.kill();
+        self.allow_failover();
+    }
+
+    /// Kills the node, and starts an empty Redis without a cluster at its address, which
+    /// [`node`](Self::node) then returns. The other nodes keep redirecting to that address until
+    /// the test calls [`allow_failover`](Self::allow_failover).
+    pub fn replace_by_unrelated_server(&mut self, number: usize) {
+        self.set_node_timeout(LONG_NODE_TIMEOUT);
+        let node = &mut self.nodes[number];
+        node.live = false;
+        // The directory may hold a snapshot that the node has made for its replica.
+        node.server.restart_with(&["--cluster-enabled", "no", "--dbfilename", "unrelated.rdb"]);
+    }
+
+    /// Lets the live nodes notice a dead one soon.
+    pub fn allow_failover(&self) {
         self.set_node_timeout(NODE_TIMEOUT);
     }
 
@@ -173,7 +189,7 @@ impl RedisCluster {
     pub fn suspend(&mut self, number: usize) {
         self.nodes[number].live = false;
         self.node(number).suspend();
-        self.set_node_timeout(NODE_TIMEOUT);
+        self.allow_failover();
     }
 
     /// Lets the suspended node go on.
