@@ -1,0 +1,56 @@
+//! Recognizes columns that are read as minutes, but hold something else or are out of order.
+//!
+//! An id or an average looks like a load, so only its heading can give it away. That is no proof,
+//! so the columns are replayed as they stand, with a warning.
+
+use std::collections::HashMap;
+
+use crate::replay::columns::{Heading, list};
+
+/// Returns a warning if most headings have one format, but some have another, as `id` or `95th`
+/// does beside `09:00` and `09:01`.
+pub(super) fn check_formats(minutes: &[Heading]) -> Option<String> {
+    let mut counts: HashMap<Vec<char>, usize> = HashMap::new();
+    for minute in minutes {
+        *counts.entry(format_of(&minute.text)).or_default() += 1;
+    }
+    let (usual, _) = counts.into_iter().find(|(_, count)| 2 * count > minutes.len())?;
+    let unusual = minutes.iter().filter(|minute| format_of(&minute.text) != usual);
+    let unusual = list(unusual)?;
+    Some(format!(
+        "these columns count as minutes, although their headings are unlike the others: {unusual}"
+    ))
+}
+
+/// Replaces each number by `0` and each word by `a`, so `9:59 AM` and `12:00 PM` are both `0:0 a`.
+fn format_of(heading: &str) -> Vec<char> {
+    let class = |symbol: char| match symbol {
+        '0'..='9' | '-' | '.' | ',' => '0',
+        _ if symbol.is_alphabetic() => 'a',
+        _ => symbol,
+    };
+    let mut format: Vec<char> = heading.chars().map(class).collect();
+    format.dedup();
+    format
+}
+
+/// Returns a warning if a heading has lower numbers than the one before it, as when an export has
+/// sorted 1, 10, 2 as text. A clock that wraps around gets that warning too.
+pub(super) fn check_order(minutes: &[Heading]) -> Option<String> {
+    let steps_back =
+        minutes.windows(2).filter(|pair| numbers_in(&pair[1].text) < numbers_in(&pair[0].text));
+    let early = list(steps_back.map(|pair| &pair[1]))?;
+    Some(format!(
+        "the minutes are replayed from left to right, but some columns seem to be earlier than \
+        the one before: {early}"
+    ))
+}
+
+/// Returns the heading as one number if it is one, such as -2.5, and otherwise its groups of digits.
+fn numbers_in(heading: &str) -> Vec<f64> {
+    if let Ok(number) = heading.replace(',', ".").parse() {
+        return vec![number];
+    }
+    let groups = heading.split(|symbol: char| !symbol.is_ascii_digit());
+    groups.filter_map(|digits| digits.parse().ok()).collect()
+}
