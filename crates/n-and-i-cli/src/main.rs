@@ -51,7 +51,7 @@ fn run(task: Task) -> io::Result<ExitCode> {
         Task::Demo(demo) => on_runtime(demo::run(*demo)),
         Task::Drain(order) => on_runtime(drain::run(*order)),
         #[cfg(unix)]
-        Task::Exec(exec) => on_runtime(exec::run(*exec)),
+        Task::Exec(exec) => on_runtime(exec::run(*exec)).map_err(exec::explain_process_limit),
         Task::Inspect(inspection) => on_runtime(inspect::run(*inspection)),
         Task::List(listing) => on_runtime(inspect::list(*listing)),
         Task::Replay(replay) => replay::run(&replay),
