@@ -34,15 +34,14 @@ fn format_of(heading: &str) -> Vec<char> {
     format
 }
 
-/// Returns a warning if a heading has lower numbers than the one before it, as when an export has
-/// sorted 1, 10, 2 as text. A clock that wraps around gets that warning too.
+/// Returns a warning unless the numbers in the headings rise. An export may have sorted them as
+/// text, as in 1, 10, 2. A clock that wraps around gets that warning too.
 pub(super) fn check_order(minutes: &[Heading]) -> Option<String> {
-    let steps_back =
-        minutes.windows(2).filter(|pair| numbers_in(&pair[1].text) < numbers_in(&pair[0].text));
-    let early = list(steps_back.map(|pair| &pair[1]))?;
+    let is_misplaced = |pair: &&[Heading]| numbers_in(&pair[1].text) <= numbers_in(&pair[0].text);
+    let misplaced = list(minutes.windows(2).filter(is_misplaced).map(|pair| &pair[1]))?;
     Some(format!(
-        "the minutes are replayed from left to right, but some columns seem to be earlier than \
-        the one before: {early}"
+        "the earliest minute must come first, but unless a clock wraps around there, these columns \
+        are no later than the one before: {misplaced}"
     ))
 }
 
