@@ -46,8 +46,7 @@ impl RedisCluster {
     pub fn start() -> Self {
         // The nodes meet with the short timeout, because it also sets the pace of their gossip.
         let cluster = Self::with_replicas(0);
-        cluster.set_node_timeout(LONG_NODE_TIMEOUT);
-        cluster.settled();
+        cluster.prevent_failover();
         cluster
     }
 
@@ -163,14 +162,19 @@ impl RedisCluster {
     }
 
     /// Kills the node, and starts an empty Redis without a cluster at its address, which
-    /// [`node`](Self::node) then returns. The other nodes keep redirecting to that address until
-    /// the test calls [`allow_failover`](Self::allow_failover).
+    /// [`node`](Self::node) then returns. After [`prevent_failover`](Self::prevent_failover), the
+    /// other nodes keep redirecting to that address.
     pub fn replace_by_unrelated_server(&mut self, number: usize) {
-        self.set_node_timeout(LONG_NODE_TIMEOUT);
         let node = &mut self.nodes[number];
         node.live = false;
         // The directory may hold a snapshot that the node has made for its replica.
         node.server.restart_with(&["--cluster-enabled", "no", "--dbfilename", "unrelated.rdb"]);
+    }
+
+    /// Keeps the nodes from noticing a dead or stalled one.
+    pub fn prevent_failover(&self) {
+        self.set_node_timeout(LONG_NODE_TIMEOUT);
+        self.settled();
     }
 
     /// Lets the live nodes notice a dead one soon.
