@@ -45,11 +45,32 @@ pub(super) fn check_order(minutes: &[Heading]) -> Option<String> {
     ))
 }
 
-/// Returns the heading as one number if it is one, such as -2.5, and otherwise its groups of digits.
+/// Returns the heading as one number if it is one, such as -2.5. Otherwise returns its groups of
+/// digits, with the sign of `-5m`, and with the hour of `1:00 PM` as 13.
 fn numbers_in(heading: &str) -> Vec<f64> {
     if let Ok(number) = heading.replace(',', ".").parse() {
         return vec![number];
     }
-    let groups = heading.split(|symbol: char| !symbol.is_ascii_digit());
+    let (up_to_hour, rest) = heading.split_once(':').unwrap_or((heading, ""));
+    let mut numbers = digit_groups(up_to_hour);
+    if let Some(hour) = numbers.last_mut() {
+        let heading = heading.to_lowercase();
+        if heading.ends_with("am") {
+            *hour %= 12.0;
+        } else if heading.ends_with("pm") {
+            *hour = *hour % 12.0 + 12.0;
+        }
+    }
+    numbers.extend(digit_groups(rest));
+    if heading.starts_with('-') {
+        for number in &mut numbers {
+            *number = -*number;
+        }
+    }
+    numbers
+}
+
+fn digit_groups(text: &str) -> Vec<f64> {
+    let groups = text.split(|symbol: char| !symbol.is_ascii_digit());
     groups.filter_map(|digits| digits.parse().ok()).collect()
 }
