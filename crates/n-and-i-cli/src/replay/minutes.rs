@@ -54,16 +54,19 @@ fn numbers_in(heading: &str) -> Vec<f64> {
     let (up_to_hour, rest) = heading.split_once(':').unwrap_or((heading, ""));
     let mut numbers = digit_groups(up_to_hour);
     if let Some(hour) = numbers.last_mut() {
-        let heading = heading.to_lowercase();
-        if heading.ends_with("am") {
+        let text = heading.to_lowercase().replace('.', "");
+        let words: Vec<&str> = text.split(|symbol: char| !symbol.is_alphabetic()).collect();
+        if words.contains(&"am") {
             *hour %= 12.0;
-        } else if heading.ends_with("pm") {
+        } else if words.contains(&"pm") {
             *hour = *hour % 12.0 + 12.0;
         }
     }
     numbers.extend(digit_groups(rest));
     if heading.starts_with('-') {
-        for number in &mut numbers {
+        // The sign ends at a plus, because pandas writes a minute ago as `-1 days +23:59:00`.
+        let negative = heading.split('+').next().unwrap_or_default();
+        for number in numbers.iter_mut().take(digit_groups(negative).len()) {
             *number = -*number;
         }
     }
