@@ -5,8 +5,8 @@
 //! when `n` changes. This mapping instead adds one worker at a time, and moves only the partitions
 //! that the new worker needs.
 //!
-//! The two pairs of a share differ while the group's size changes, and the worker then owns only
-//! the partitions that both give it.
+//! A worker's share consists of its latest two pairs. They differ while the group's size changes,
+//! and the worker then owns only the partitions that are assigned to both pairs.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -17,9 +17,9 @@ use n_and_i_core::{Pair, Share};
 /// Returns the partitions that the legacy protocol assigns to both pairs of a share, in ascending
 /// order.
 ///
-/// **Deprecated:** only registries without a lease table, which [keep each worker's
-/// index](crate::Registry::keeps_places) instead, use this mapping. Read
-/// [`Lease::partitions`](crate::Lease::partitions) instead.
+/// **Deprecated:** use [`Lease::partitions`](crate::Lease::partitions) instead. This mapping
+/// applies only to registries that have no lease table and [keep each worker's
+/// index](crate::Registry::keeps_places).
 ///
 /// The mapping must never change, because workers of different versions share a group.
 /// [Layouts][layouts] specifies it.
@@ -48,8 +48,9 @@ struct FixedAssignment {
     owned: Vec<Vec<i32>>,
 }
 
-/// Returns the assignment of `count` partitions to a group of `workers`. The latest few are cached,
-/// because when a group's size changes, all its workers in this process need the same ones.
+/// Returns the assignment of `count` partitions to a group of `workers`. The latest few assignments
+/// are cached, because when a group's size changes, all of its workers in this process need the
+/// same assignments.
 fn table(workers: u32, count: i32) -> Arc<FixedAssignment> {
     const KEPT: usize = 4;
     static LATEST: Mutex<VecDeque<Arc<FixedAssignment>>> = Mutex::new(VecDeque::new());
@@ -64,9 +65,12 @@ fn table(workers: u32, count: i32) -> Arc<FixedAssignment> {
     table
 }
 
-/// Computes the assignment. Worker 0 starts with all partitions. Each further worker takes
-/// partitions until it has `count / group_size`. It always takes the one that the worker with the
-/// most partitions has got last. Among equals, the worker with the lowest index gives.
+/// Computes the assignment.
+///
+/// Worker 0 starts with all partitions, and the other workers are added one at a time. Each new
+/// worker takes partitions until it has `count / group_size`. It always takes from the worker that
+/// has the most partitions, or on a tie from the one with the lowest index. That donor gives up the
+/// partition that it received last.
 fn assign(workers: u32, count: i32) -> Vec<Vec<i32>> {
     let mut owned: Vec<Vec<i32>> = vec![(0..count).collect()];
     // Each worker's partition count and index. `Reverse` makes the lowest index win a tie.

@@ -13,10 +13,12 @@ use super::random::random;
 /// repeat with the same index. Create one key for each [`Machine`](n_and_i_core::Machine), and
 /// [send it](crate::Request::with_idempotency_key) with all of that machine's registrations.
 ///
-/// **Two workers with the same key get the same index, and own the same tasks.** That is why the
-/// key is not the worker's id, which a successor inherits from the worker that it replaces.
-/// Processes that are restored from one snapshot share a key too. If that can happen to yours,
-/// create a new key after each reply that leaves the machine without a lease.
+/// **Two workers with the same key get the same index, and own the same tasks.** The worker's id
+/// cannot serve as the key, because a successor inherits the id of the worker that it replaces.
+///
+/// Processes that are restored from the same memory snapshot also have the same key. If your
+/// processes can be restored in this way, create a new key after each reply that leaves the machine
+/// without a lease.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct IdempotencyKey([u8; 16]);
 

@@ -1,9 +1,9 @@
 //! Decides when a reader checks that its connection still leads to the group's server.
 //!
-//! After a failover, a worker notices the former primary because its writes fail. A process that
-//! only reads the group's view gets no error, and would see the same outdated view forever. So when
-//! a group looks silent, the adapter repeats the read on a new connection. If the group is active
-//! there, the adapter switches to that connection.
+//! After a failover, a worker that is still connected to the former primary notices this because
+//! its writes fail. A process that only reads the group's view gets no error, and would see the
+//! same outdated view forever. So when a group looks silent, the adapter repeats the read on a new
+//! connection. If that read shows an active group, the adapter switches to the new connection.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -18,9 +18,10 @@ const MAX_PAUSE: u32 = 8;
 
 /// The schedule on which an adapter repeats a read on a new connection.
 ///
-/// A former primary refuses writes, but keeps answering reads. A reader sees only that the group
-/// has gone silent. But the workers may really have stopped, and then new connections do not help.
-/// So the checks back off while the group stays silent.
+/// After a failover, the former primary refuses writes but keeps answering reads. To a reader that
+/// is still connected to it, the group just appears to have gone silent, so the adapter checks on a
+/// new connection. But the workers may really have stopped, in which case reconnecting does not
+/// help. The checks therefore back off for as long as the group stays silent.
 #[derive(Debug, Default)]
 pub struct Recheck {
     /// The silent groups, by tag.
@@ -36,8 +37,8 @@ struct NextCheck {
 }
 
 impl Recheck {
-    /// Takes a reply from the current connection. Returns whether to repeat the request on a new
-    /// connection, and if so, schedules the next check.
+    /// Returns whether to repeat `request` on a new connection, given the `reply` from the current
+    /// connection. If so, this also schedules the next check.
     pub fn is_due(
         &self,
         now: Instant,
@@ -71,8 +72,9 @@ impl Recheck {
     /// for an interval.
     pub fn is_silent(reply: &ViewReply) -> bool {
         match reply {
-            // `is_overdue` is meant for one worker, and allows a member one interval without a
-            // request. Here it gets the latest request of any worker.
+            // `is_overdue` normally judges a single worker, and allows a member one interval
+            // without a request. Passing it the latest request from any worker applies that test to
+            // the whole group.
             ViewReply::View(view) | ViewReply::Changes { view, .. } => {
                 view.is_overdue(Phase::Member, view.last_request)
             }

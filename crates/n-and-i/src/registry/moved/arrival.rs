@@ -1,37 +1,43 @@
 //! Notices that the old registry has no data on a group that moves.
 //!
-//! Then the old server, name or prefix is probably wrong, and the old workers run somewhere else.
-//! Data loss leaves an empty place too, so this only leads to a warning.
+//! Missing data probably means that the old server, name or prefix is wrong, and that the old
+//! workers are running somewhere else. But data loss looks the same, so the worker only logs a
+//! warning.
 
 use n_and_i_core::WorkerId;
 use n_and_i_core::partitions::{Answer, Era};
 
-/// Follows the old registry's first answers to a guard, which show what the guard has found there.
+/// Tracks the old registry's first answers to a guard, which show whether the old group had any
+/// data there.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Arrival {
     /// The old registry has not answered the guard with this id yet.
     Unanswered(WorkerId),
-    /// The guard's own request has created the table. Either there was none, or the old group had
-    /// left its table vacant.
+    /// The guard's own request has created the lease table. Either there was no table, or the old
+    /// group had left its table vacant.
     CreatedTable,
-    /// Later answers say nothing about the place: if data is missing now, it has been lost.
+    /// The check is complete, and later answers are ignored. If data is missing from now on, it has
+    /// been lost, which does not suggest a wrong location.
     Judged,
 }
 
 impl Arrival {
-    /// Returns whether this answer shows that the place was empty. That happens at most once.
+    /// Returns whether this answer shows that the old registry had no data on the group. Returns
+    /// `true` at most once.
     pub(super) fn finds_no_data(&mut self, answer: &Answer) -> bool {
         let (next, is_empty) = match (*self, answer) {
-            // An era names the worker that started it. Another guard's table proves nothing, even
-            // while it recovers: that guard may have seen the old group before its data expired.
+            // An era records which worker started it, so this matches only a table that this guard
+            // has created. A table that another guard created proves nothing, even while it is
+            // recovering: that guard may have seen the old group before its data expired.
             (Self::Unanswered(guard), Answer::NewEra { era, .. })
                 if *era == Era::new(guard, era.at) =>
             {
                 (Self::CreatedTable, false)
             }
-            // A table that replaces a vacant one knows that no lease is live, and does not recover.
+            // The new table is recovering (`is_filling`) only if there was no table before. If it
+            // replaced a vacant table, it knows that no lease is live, and skips recovery.
             (Self::CreatedTable, Answer::Renewed(renewed)) => (Self::Judged, renewed.is_filling),
-            // The renewal is still to come, after a failed or repeated request.
+            // A request has failed or was repeated, so keep waiting for the first renewal.
             (Self::CreatedTable, Answer::NewEra { .. } | Answer::Stale) => (*self, false),
             _ => (Self::Judged, false),
         };

@@ -1,13 +1,13 @@
 //! Sticky worker indices (places) for the legacy protocol.
 //!
-//! That protocol derives a worker's partitions from its index, so the index must not depend on the
-//! order in which workers register. A worker therefore keeps its index from one interval to the
-//! next, as long as the index is below the previous interval's count. Any other worker gets the
-//! lowest index that nobody has or may still keep.
+//! The legacy protocol derives a worker's partitions from its index, so the index must not depend
+//! on the order in which workers register. A worker therefore keeps its index from one interval to
+//! the next, as long as the index is below the previous interval's count. Any other worker gets the
+//! lowest index that is neither taken nor reserved for a worker that may still keep it.
 //!
-//! A reply has the previous interval's stamp only if that interval's count cannot have lost writes.
-//! Without it, the worker does not base a lease on the count, because two workers may have had the
-//! same index.
+//! A reply includes the previous interval's stamp only if that interval's count cannot have lost
+//! writes. If the stamp is missing, two workers may have had the same index, so the worker does not
+//! base a lease on that count.
 
 use std::collections::BTreeMap;
 
@@ -35,10 +35,10 @@ struct OpenInterval {
     terms: Terms,
     /// The interval's number, counted from the Unix epoch.
     interval: u64,
-    /// A sequence number for the intervals. Unlike the interval's number, it never repeats when the
-    /// clock steps back. It advances by one if this interval directly follows the previous one, and
-    /// by two otherwise. So a worker whose position is one less registered in the interval just
-    /// before.
+    /// A sequence number for the intervals. Unlike `interval`, it never repeats when the clock
+    /// steps back. It advances by one if this interval directly follows the previous one, and by
+    /// two otherwise. So if a worker's stored position is exactly one less than this, the worker
+    /// registered in the directly preceding interval.
     position: u64,
     /// The number of workers that have registered in this interval.
     count: u32,
@@ -105,9 +105,10 @@ impl Places {
         let mut reply = Reply::new(group.interval, index, at, group.stamp);
         reply.replicas = group.closing;
         reply.previous_stamp = group.previous;
-        // The worker may use the index for the interval before too. Either it had the index then,
-        // or the index gave nobody tasks then. An index gives no tasks if nobody holds it, or if it
-        // is at least the number of workers that the interval counted.
+        // Tell the worker that it may also use this index for the previous interval. That is safe
+        // in both possible cases: either this worker held the index in that interval, or the index
+        // gave no worker any tasks. An index gives no tasks if nobody holds it, or if it is greater
+        // than or equal to the interval's count of workers.
         reply.is_kept = true;
         reply
     }
@@ -135,13 +136,13 @@ impl Places {
         if group.interval.checked_add(1) == Some(interval) {
             opened.position = group.position + 1;
             opened.closing = Some(group.count);
-            // Another server may have lost the latest registrations in a failover or restart, so it
-            // does not vouch for the count with a stamp.
+            // Pass on the previous interval's stamp only if the server is still the same. After a
+            // failover or a restart, the count may be missing the latest registrations.
             if group.server == server {
                 opened.previous = Some(group.stamp);
             }
-            // If that interval used exactly the indices below its count, their holders may keep all
-            // of them, so the search for a free index can start after them.
+            // If the previous interval used exactly the indices below its count, each of them may
+            // be kept by its holder. The search for a free index can then start after them.
             if group.top == group.count {
                 opened.free = group.count;
             }
@@ -189,9 +190,10 @@ impl Places {
         self.workers.insert(worker, HeldIndex { position: group.position, index });
     }
 
-    /// Forgets the highest indices and their holders, so that the data shrink with the group. It
-    /// spares those that are taken in this interval or may still be kept from the one before.
-    /// Removing at most two bounds the cost of a request.
+    /// Removes the highest indices and their holders, so that the stored data shrinks with the
+    /// group. An index stays if it is taken in this interval, or if its holder from the previous
+    /// interval may still keep it. Each call removes at most two indices, to bound the cost of a
+    /// request.
     fn prune_indices(&mut self, group: &OpenInterval) {
         let lowest = to_usize(group.top.max(group.closing.unwrap_or(0)));
         for _ in 0..2 {
@@ -211,9 +213,9 @@ impl Places {
         }
     }
 
-    /// Returns the stamps and counts by which a hand-off decides whether a leaving worker's index
-    /// can still pass to a successor. Returns `None` after a failover or restart, which may have
-    /// lost the record that another worker took the index.
+    /// Returns the stamps and counts that a hand-off needs to decide whether a leaving worker's
+    /// index can still pass to a successor. Returns `None` after a failover or restart, because the
+    /// server may have lost the record that another worker has already taken the index.
     pub(crate) fn snapshot(&self, server: u64) -> Option<LatestIntervals> {
         let group = self.group.filter(|group| group.server == server)?;
         let counts = [group.count, group.closing.unwrap_or(0)];

@@ -1,9 +1,9 @@
 //! An in-memory model of the Redis keys of a group that shares by pairs.
 //!
 //! Each registration increments its interval's counter, and takes the old value as its index. If
-//! the counter is lost or rolled back, two workers get the same index. The guard key detects that:
-//! it keeps a copy of the count, and the counter's stamp. A counter that falls behind the copy gets
-//! a new stamp, by which the workers learn that earlier indices are void.
+//! the counter is lost or rolled back, two workers get the same index. To detect this, the guard
+//! key stores a copy of the count along with the counter's stamp. A counter that has fallen behind
+//! the copy gets a new stamp, which tells the workers that the earlier indices are no longer valid.
 
 use n_and_i_core::{Reply, ServerTime, Stamp};
 
@@ -24,7 +24,8 @@ pub struct Counters {
     receipts: Vec<(IdempotencyKey, u32)>,
     /// Empty unless the server hides data loss.
     index_stamps: IndexStamps,
-    /// On such a server: the latest interval out of which the clock has stepped back.
+    /// The latest interval from which the clock has stepped back into an earlier one. Recorded only
+    /// if the server hides data loss.
     clock_peak: Option<u64>,
 }
 
@@ -113,9 +114,9 @@ impl Counters {
         };
         let value = self.increment(at, terms, false);
         // The counter needs a new stamp if the interval is new or the guard was lost. It also needs
-        // one if it has not risen above the guard's copy: it has then lost writes, and hands out
-        // indices for the second time. Forget the receipts too, because another worker may now get
-        // their indices.
+        // a new stamp if it has not risen above the guard's copy of the count, which means that it
+        // has lost writes and is handing out indices for the second time. Clear the receipts too,
+        // because the indices in them may now go to other workers.
         if current.is_none_or(|guard| value <= guard.count) {
             next.stamp = stamp;
             self.receipts.clear();
@@ -123,11 +124,13 @@ impl Counters {
             self.set_expiry(interval, next.expires);
         }
         if next.server.is_none() {
-            // A rollback can bring voided indices back, so the new ones must not renew a lease.
+            // On a server that hides data loss, a rollback can make the indices from before the new
+            // stamp valid again. The indices under the new stamp must therefore not renew a lease.
             if value <= next.count {
                 next.previous = None;
             }
-            // Here each registration renews both keys, and the counter lives one interval longer.
+            // On such a server, each registration renews the expiry of both the guard and the
+            // counter. The counter lives one interval longer than the guard.
             next.expires = kept_until(at, terms);
             let longer = next.expires.as_micros().saturating_add(terms.interval_millis() * 1_000);
             self.set_expiry(interval, ServerTime::from_micros(longer));
@@ -148,8 +151,8 @@ impl Counters {
         self.receipts.binary_search_by_key(&key, |(key, _)| *key)
     }
 
-    /// Returns the new guard for a registration that finds none of its own interval. `guard` is the
-    /// stored one, if any. The caller sets the count, the stamp and the expiry.
+    /// Builds the guard for a newly opened interval. Called when the stored guard, `guard`, is
+    /// missing or belongs to another interval. The caller sets the count, the stamp and the expiry.
     fn opened(
         &self,
         guard: Option<GuardKey>,
@@ -159,9 +162,10 @@ impl Counters {
         terms: Terms,
     ) -> GuardKey {
         let replicas = interval.checked_sub(1).and_then(|before| self.value(before, at));
-        // Workers base their leases on `replicas` only if it comes with its stamp. So pass the
-        // stamp on only if that count is certainly complete: the old guard is of the interval just
-        // before, there was no failover, and the counter is not behind its copy.
+        // Workers base their leases on `replicas` only if the reply also has that count's stamp. So
+        // include the stamp only if the count is certainly complete: the old guard belongs to the
+        // directly preceding interval, there was no failover, and the counter is not behind the
+        // guard's copy.
         let previous = guard.filter(|guard| {
             guard.interval.checked_add(1) == Some(interval)
                 && guard.server == server
@@ -180,19 +184,23 @@ impl Counters {
         }
     }
 
-    /// Returns whether the guard's interval may make pairs with this closing count, on a server that
-    /// hides data loss. The count must equal one that has made pairs just before, and the next
-    /// interval must not have been open already.
+    /// Returns whether workers may form pairs from `closing`, the final count of the guard's
+    /// interval, on a server that hides data loss. There are two conditions:
+    ///
+    /// - If the interval before the guard's has produced pairs, both intervals have the same final
+    ///   count.
+    /// - The interval after the guard's has not already been open before the clock stepped back.
     fn survives_rollback(&self, guard: &GuardKey, closing: Option<u32>) -> bool {
         let is_count_steady = guard.previous.is_none() || closing == guard.replicas;
         is_count_steady && self.clock_peak != Some(guard.interval + 1)
     }
 
     /// Increments the counter of the interval that contains `at`, and returns the new value. A new
-    /// counter gets a time to live, and `expire` renews that of an existing one.
+    /// counter gets a time to live. If `expire` is true, the time to live of an existing counter is
+    /// renewed too.
     ///
-    /// It leaves the guard alone, so tests also call it to act as a worker of another
-    /// implementation, which sends only `INCR` and `PEXPIRE`.
+    /// This method does not update the guard key. Tests therefore also call it to simulate a worker
+    /// of another implementation, which sends only `INCR` and `PEXPIRE`.
     pub fn increment(&mut self, at: ServerTime, terms: Terms, expire: bool) -> u32 {
         let interval = interval_at(at, terms);
         self.by_interval.retain(|counter| counter.expires >= at);
@@ -224,12 +232,13 @@ impl Counters {
         self.guard.filter(|guard| guard.expires >= at).map(|guard| guard.terms)
     }
 
-    /// Returns the stamps and counts by which a hand-off decides whether a leaving worker's index
-    /// can still pass to a successor. Returns `None` after a failover or restart, which may have
-    /// lost the record that another worker took the index.
+    /// Returns the stamps and counts that a hand-off needs to decide whether a leaving worker's
+    /// index can still pass to a successor. Returns `None` after a failover or restart, because the
+    /// server may have lost the record that another worker has already taken the index.
     pub(crate) fn snapshot(&self, at: ServerTime, server: Option<u64>) -> Option<LatestIntervals> {
         let guard = self.guard.filter(|guard| guard.server.is_none() || guard.server == server)?;
-        // The guard's copy misses a worker of another implementation that came after our last one.
+        // Read the counter itself too. Workers of other implementations do not update the guard's
+        // copy, so it lacks any that registered after the last n-and-i worker.
         let count = self.value(guard.interval, at).unwrap_or(0).max(guard.count);
         let counts = [count, guard.replicas.unwrap_or(0)];
         Some(LatestIntervals {

@@ -4,10 +4,12 @@ use n_and_i_core::ServerTime;
 
 use crate::config::Terms;
 
-/// How many intervals the group's keys live after an interval's first registration. Until they
-/// expire, they keep out a group with other parameters. A worker that registered in interval `N`
-/// may be finishing its work until `N + 2` begins, which is up to two intervals later. The third
-/// covers the gap, the allowance for latency and clock drift, which is less than half an interval.
+/// How many intervals the group's keys live after an interval's first registration. Until the keys
+/// expire, workers with other parameters are refused.
+///
+/// A worker that registered in interval `N` may still be finishing its work until `N + 2` begins,
+/// which is up to two intervals later. The third interval covers the gap (the allowance for latency
+/// and clock drift), which is less than half an interval.
 const KEPT_INTERVALS: u64 = 3;
 
 /// Returns the number of the interval that contains `at`.

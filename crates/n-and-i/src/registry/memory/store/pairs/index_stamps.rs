@@ -1,4 +1,4 @@
-//! The stamps of single indices, on a server that hides data loss.
+//! Gives each index its own stamp, on a server that hides data loss.
 //!
 //! This models `scripts/pairs/register/index-stamps.lua`, which explains the rule.
 
@@ -17,13 +17,14 @@ struct Issued {
     counter: Stamp,
     index: u32,
     stamp: Stamp,
-    /// The key whose receipt has this index. The key's next registration overwrites that receipt.
+    /// The idempotency key of the worker that got this index. It is cleared when that worker
+    /// registers in the next interval, which in Redis overwrites the worker's receipt.
     key: Option<IdempotencyKey>,
 }
 
 impl IndexStamps {
-    /// Returns `reply` with index stamps in place of the counters' stamps. Unless the request is a
-    /// repeat, its index gets a stamp that is derived from `random`.
+    /// Returns `reply` with the stamps of the worker's indices instead of the counters' stamps.
+    /// Unless the request is a repeat, its index gets a new stamp that is derived from `random`.
     pub(super) fn restamp(
         &mut self,
         mut reply: Reply,
@@ -34,7 +35,8 @@ impl IndexStamps {
         let closed = reply.previous_stamp;
         self.issued.retain(|issued| issued.counter == open || Some(issued.counter) == closed);
 
-        // Without a receipt from the closed interval, guess that the worker had the same index.
+        // Find the worker's index in the previous interval from its receipt. If it has no receipt
+        // from that interval, guess that it had the same index as now.
         let mut previous_index = reply.index;
         let receipt = self.issued.iter_mut().find(|issued| key.is_some() && issued.key == key);
         if let Some(receipt) = receipt
