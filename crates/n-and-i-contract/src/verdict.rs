@@ -16,7 +16,8 @@ pub(crate) enum Stop {
     Unavailable(Breach),
     /// An interval ended before the check had made its requests.
     Missed,
-    /// The registry failed after a significant part of an interval, presumably by a timeout.
+    /// A request failed after it had taken a significant part of an interval, presumably because
+    /// the registry timed out.
     GivenUp(RegistrationError),
 }
 
@@ -29,7 +30,7 @@ impl Stop {
         self
     }
 
-    /// Marks a breach as a lack of progress that may be retried, if the condition holds.
+    /// If `condition` is true, turns a breach into `Unavailable`, so that the check may be retried.
     pub(crate) fn unavailable_if(self, condition: bool) -> Self {
         match self {
             Self::Breach(breach) if condition => Self::Unavailable(breach),

@@ -1,3 +1,3 @@
-//! Additional checks for the deprecated counted partitions.
+//! Additional checks for the deprecated legacy protocol, which derives partitions from indices.
 
 pub(super) mod places;

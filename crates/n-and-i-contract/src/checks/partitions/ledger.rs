@@ -38,8 +38,8 @@ impl Ledger {
         }
     }
 
-    /// Records a renewal. If it creates a second owner, returns what the registry should have
-    /// answered.
+    /// Records a renewal. If it gives a partition a second owner, returns an error that describes
+    /// what the registry should have answered.
     pub(crate) fn record_renewal(
         &mut self,
         request: &Request,
@@ -52,8 +52,8 @@ impl Ledger {
         let previous = position.map(|position| self.holders.swap_remove(position).partitions);
         let granted = renewed.has.as_ref().map(|granted| granted.partitions.clone());
         let partitions = granted.or(previous).unwrap_or_default();
-        // Compare only with leases of the same era. Leases from before a data loss have their own
-        // check, that of claims.
+        // Compare only with leases of the same era. Leases from before a data loss are covered by
+        // the `claims` check.
         for other in
             self.holders.iter().filter(|other| other.era == era && received < other.expires)
         {
