@@ -37,8 +37,9 @@ impl Terms {
     }
 }
 
-/// Converts to the type of `n-and-i-core`, for a [`Table`](partitions::Table) or a
-/// [`Machine`](partitions::Machine). That type represents pairs as 0 partitions.
+/// Converts to the equivalent type in `n-and-i-core`, which a [`Table`](partitions::Table) or a
+/// [`Machine`](partitions::Machine) takes. That type represents a group with pairs by a partition
+/// count of 0.
 impl From<Terms> for partitions::Terms {
     fn from(terms: Terms) -> Self {
         let Terms { interval_millis, partitions } = terms;

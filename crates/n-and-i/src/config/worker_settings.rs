@@ -5,8 +5,9 @@ use n_and_i_core::partitions::worker::Settings;
 use super::{Config, Partitions};
 
 impl Config<Partitions> {
-    /// Returns these settings for a sans-IO [`Worker`](crate::partitions::Worker), which you drive
-    /// yourself. It can share a group with workers from [`discover`](crate::discover).
+    /// Converts this configuration to the settings of a sans-IO
+    /// [`Worker`](crate::partitions::Worker), which you drive yourself. Such a worker can be in the
+    /// same group as workers created by [`discover`](crate::discover).
     pub fn worker_settings(&self) -> Settings {
         self.settings()
     }
