@@ -1,7 +1,8 @@
-//! One partition's runs, in the set where the runs of all partitions take turns.
+//! Tracks one partition's runs within the set that polls the runs of all partitions.
 //!
-//! **No run may outlive its partition.** `run_each` ensures that by dropping the partition's work
-//! at the drain deadline. But the runs are not inside that work, so [`ActiveRuns`] removes them
+//! **No run may outlive its partition.** `run_each` drops a partition's work, which is its runner,
+//! at the drain deadline. But the runs are stored in the shared set, not inside the runner, so that
+//! alone would not drop them. The runner therefore owns an [`ActiveRuns`], which removes the runs
 //! from the set when it is dropped.
 
 use std::collections::BTreeMap;
@@ -15,9 +16,11 @@ use crate::reports::FirstPanic;
 use crate::run::fair_set::{FairSet, FutureKey};
 use crate::run::outcome::catch_panic;
 
-/// The runs that a runner has started, until it has handled their ends. Dropping it drops them.
+/// The runs that a runner has started, and whose ends it has not handled yet. Dropping this drops
+/// those runs.
 pub(super) struct ActiveRuns<'a, K, R> {
-    /// Only the loop's own task uses the set: the lock merely keeps that task `Send`.
+    /// The runs of all partitions. Only the task that polls `run_tasks` uses the set, so the lock
+    /// is never contended. It is there only to keep that task's future `Send`.
     set: &'a Mutex<FairSet<R>>,
     first_panic: &'a FirstPanic,
     runs: BTreeMap<K, ActiveRun>,
@@ -26,7 +29,8 @@ pub(super) struct ActiveRuns<'a, K, R> {
 struct ActiveRun {
     /// Tells the run to end.
     lease: Arc<TaskLease>,
-    /// Stale from the run's end until the runner learns of it. The set ignores a stale key.
+    /// The run's key in the set. Once the run has ended, this key is stale until the runner handles
+    /// the end. That is harmless, because the set ignores stale keys.
     future: FutureKey,
 }
 
@@ -39,7 +43,8 @@ impl<'a, K, R> ActiveRuns<'a, K, R> {
         self.runs.is_empty()
     }
 
-    /// Makes all runs urgent, and wakes them, so that they notice the end of the partition's lease.
+    /// Wakes all runs, so that they notice that the partition's lease has ended. Also marks them as
+    /// urgent in the set, because they must now finish by a deadline.
     pub(super) fn revoke_all(&self) {
         for run in self.runs.values() {
             lock(self.set).set_urgent(run.future, true);
@@ -50,8 +55,8 @@ impl<'a, K, R> ActiveRuns<'a, K, R> {
     /// Drops all runs, and returns the keys of those that had not ended.
     pub(super) fn drop_all(&mut self) -> Vec<K> {
         let mut unfinished = Vec::new();
-        // The keys are the user's too, so catch the panic of either destructor. It must not keep
-        // the remaining runs alive.
+        // Both the future and the key are the user's types, so either destructor may panic. Catch
+        // that panic, or the remaining runs would stay in the set.
         for (key, run) in std::mem::take(&mut self.runs) {
             let future = lock(self.set).remove(run.future);
             if future.is_some() {
@@ -66,14 +71,16 @@ impl<'a, K, R> ActiveRuns<'a, K, R> {
 }
 
 impl<K: Ord, R> ActiveRuns<'_, K, R> {
-    /// Adds a run, which begins in its first turn. The roster starts none for a key that has one.
+    /// Adds a run, which begins when the set first polls it. The roster never starts a run for a
+    /// key that already has one.
     pub(super) fn start(&mut self, key: K, lease: Arc<TaskLease>, run: R) {
-        // Look the key up first. If the user's `Ord` panics, no run is then left in the set.
+        // Look the key up before adding the run to the set. The lookup calls the user's `Ord`, and
+        // if that panicked afterwards, the set would keep a run that nobody tracks.
         let entry = self.runs.entry(key);
         entry.or_insert_with(|| ActiveRun { lease, future: lock(self.set).push(run) });
     }
 
-    /// Tells a run to return by `deadline`, and makes it urgent.
+    /// Tells a run to return by `deadline`, and marks it as urgent in the set.
     pub(super) fn stop(&self, key: &K, deadline: Instant) {
         if let Some(run) = self.runs.get(key) {
             lock(self.set).set_urgent(run.future, true);

@@ -1,4 +1,4 @@
-//! Spaces the starts of a worker's tasks, as a pure state machine.
+//! Limits the rate at which a worker starts tasks, as a pure state machine.
 //!
 //! Newly gained partitions can bring thousands of tasks, whose starts together could overload the
 //! user's servers. The rate limit is for the whole worker, but each partition has its own runner.
@@ -11,15 +11,16 @@ use std::time::Duration;
 
 use n_and_i_core::Instant;
 
-/// How far the starts may fall behind their schedule and still be made up for, as after a late
-/// timer. This also limits a burst, to about a tenth of the starts per second.
+/// If starts fall behind their schedule, for example because a timer fired late, the pacer catches
+/// up on at most this much time. This also limits a burst to about a tenth of the starts that are
+/// allowed per second.
 const SLACK: Duration = Duration::from_millis(100);
 
-/// A queue of the partitions that want to start a task. Each has at most one place, so they start
-/// tasks in rotation.
+/// A queue of the partitions that want to start a task. Each partition has at most one place in the
+/// queue, so the partitions start their tasks in rotation.
 ///
-/// Only the first in the queue sets a timer. The others leave a waker `W`, with which the caller
-/// wakes them when they are first.
+/// Only the first partition in the queue sets a timer. Each of the others stores a waker `W`, which
+/// the caller wakes when that partition reaches the front.
 pub(super) struct Pacer<W> {
     /// The time between two starts.
     spacing: Duration,
@@ -68,16 +69,17 @@ impl<W> Pacer<W> {
         if now < self.next_start {
             return StartTurn::At(self.next_start);
         }
-        // Count from when this start was due, not from now, or each late timer would lower the
-        // rate. But go back by at most `SLACK`, or an idle period would earn a large burst.
+        // Schedule the next start from when this start was due, not from now. Otherwise each late
+        // timer would lower the rate. But count from no earlier than `SLACK` ago, or a long idle
+        // period would allow a large burst of starts.
         let elapsed = now.saturating_duration_since(Instant::ORIGIN);
         let earliest = Instant::from_elapsed(elapsed.saturating_sub(SLACK));
         self.next_start = self.next_start.max(earliest).saturating_add(self.spacing);
         StartTurn::Now
     }
 
-    /// Gives up a place in the queue. If the partition that is first now has left a waker, returns
-    /// it, and the caller must wake it.
+    /// Gives up a place in the queue. If the partition that is now at the front has stored a waker,
+    /// this returns the waker, and the caller must wake it.
     pub(super) fn leave(&mut self, ticket: StartTicket) -> Option<W> {
         self.queue.remove(&ticket);
         self.queue.values_mut().next()?.take()

@@ -4,8 +4,9 @@
 //! So each request keeps the set of partitions that it still waits for. It is answered when that
 //! set is empty, or when a load fails for one of them.
 //!
-//! A request comes from a `Reloader`, or from a new runner. Equal requests that arrive between the
-//! starts of two loads share one set, or each call of `reload` would copy all owned partitions.
+//! A request comes from a `Reloader`, or from a new runner. Identical requests that arrive between
+//! the starts of two loads are merged, and share one set. Otherwise each call of `reload` would
+//! make its own copy of the set of owned partitions.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,8 @@ struct WaitingRequest {
     /// Whether the request is for a single partition, such as that of a key. It then fails if the
     /// worker does not own that partition.
     is_for_key: bool,
-    /// Where the answer goes: one sender for each caller. Nobody waits for a new runner's request.
+    /// One reply channel for each caller that waits for the answer. A new runner's request has
+    /// none.
     replies: Vec<oneshot::Sender<Result<(), ReloadError>>>,
 }
 
@@ -51,8 +53,9 @@ impl Requests {
 
     /// Adds requests, and stops waiting for partitions that the worker does not own.
     pub(super) fn update(&mut self, new: Vec<LoadRequest>, owned: &Batch) {
-        // Merge the new requests only with each other. An older request no longer waits for the
-        // partitions that were loaded since it arrived, and a new one needs those loaded again.
+        // Merge the new requests with each other, but not with older ones. An older request no
+        // longer waits for the partitions that were loaded since it arrived, whereas a new request
+        // needs those partitions to be loaded again.
         let mut positions = BTreeMap::new();
         for LoadRequest { partition, reply } in new {
             let position = *positions.entry(partition).or_insert(self.0.len());
@@ -64,8 +67,9 @@ impl Requests {
         self.handle_lost(|partition| !owned.contains(partition));
     }
 
-    /// Stops waiting for partitions that the worker has lost. A request for one key then fails. A
-    /// request for all partitions does not: it succeeds once the rest are loaded.
+    /// Stops waiting for partitions that the worker has lost. A request for a single key fails if
+    /// its partition is lost. A request for all partitions succeeds once the remaining partitions
+    /// are loaded.
     pub(super) fn handle_lost(&mut self, is_lost: impl Fn(&i32) -> bool) {
         self.answer(|waiting| {
             waiting.remaining.retain(|partition| !is_lost(partition));
@@ -88,8 +92,8 @@ impl Requests {
         });
     }
 
-    /// Fails each request that waits for one of the partitions, whose load has failed. Requests are
-    /// not retried, so each causes at most one failed load.
+    /// Records that the load of `partitions` has failed, and fails each request that waits for one
+    /// of them. Requests are not retried, so each request causes at most one failed load.
     pub(super) fn handle_failure(&mut self, partitions: &Batch, error: &str) {
         self.answer(|waiting| {
             if waiting.remaining.is_disjoint(partitions) {

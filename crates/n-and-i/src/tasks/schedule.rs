@@ -5,17 +5,18 @@
 //! from loading. So the schedule finds the bad partitions by bisection, and loads them separately.
 //!
 //! A *round* loads every owned partition, normally in one call. An error does not say whether one
-//! bad row caused it or the database is down, and a search would only add load to an outage. So a
-//! round bisects a failed call only after another call has succeeded:
+//! bad row caused it or the database is down. If the database is down, bisecting would only send it
+//! more queries. So a round bisects a failed call only after another call has succeeded:
 //!
-//! | a call fails | next |
+//! | which call fails | what happens next |
 //! |---|---|
-//! | as the first of its round | a *probe*: one partition, another in each round |
-//! | as the probe | the round ends, and is retried with backoff |
-//! | after a success | its halves become *suspects*, which are loaded separately until they succeed |
+//! | the first call of a round | A *probe* loads a single partition, to test whether the database is up. Each round probes a different partition. |
+//! | the probe | The round ends, and is retried with backoff. |
+//! | a call after a successful one | The two halves of its batch become *suspects*, which are loaded separately until they succeed. |
 //!
-//! A partition that is in no suspect is *healthy*. A request asks for a load now, because of a
-//! `Reloader` or a new partition. Requested loads run between the calls of a round.
+//! A partition that does not belong to a suspect is *healthy*. Besides the rounds, a `Reloader` or
+//! a newly gained partition can *request* an immediate load. Requested loads run between the calls
+//! of a round.
 
 #[cfg(test)]
 mod tests;
@@ -33,9 +34,9 @@ use crate::run::backoff::Backoff;
 const MAX_FAILURES: u32 = 16;
 /// A round also ends once its failed calls have taken this long, so that timeouts do not add up.
 const MAX_FAILING_TIME: Duration = Duration::from_secs(5);
-/// How far each probed partition is from the previous one, modulo the number of candidates. It is a
-/// prime, so that the probes visit every partition, and large, because bad partitions may be
-/// neighbours.
+/// How far each probe advances through the candidate partitions, modulo their number. The stride is
+/// a prime, so that the probes eventually visit every partition. It is large, because bad
+/// partitions may be neighbours.
 const PROBE_STRIDE: usize = 2_654_435_761;
 const NEVER: Instant = Instant::from_nanos(u64::MAX);
 
@@ -57,13 +58,14 @@ pub(super) struct LoadSchedule {
     outage_backoff: Backoff,
     /// Delays the next round while only suspects fail.
     suspect_backoff: Backoff,
-    /// The index of the partition that was probed last, among those that could have been chosen.
+    /// The position of the last probed partition in the list of candidates from which it was
+    /// chosen.
     probe_index: usize,
     /// Whether the latest call succeeded. A requested call that fails after a success is blamed on
     /// its partitions, not on an outage.
     last_call_succeeded: bool,
-    /// Whether the latest call served a request. If so, the next call belongs to the round that is
-    /// under way, even if requests wait.
+    /// Whether the latest call served a request. If so, and a round is under way, the next call
+    /// belongs to that round, even if more requests are waiting.
     last_call_was_requested: bool,
 }
 
@@ -72,15 +74,15 @@ pub(super) struct LoadCall {
     /// Never empty.
     pub(super) partitions: Batch,
     began: Instant,
-    /// The call serves a request, and is no part of a round.
+    /// Whether the call serves a request, instead of being part of a round.
     is_requested: bool,
 }
 
 /// The progress of one attempt to load all owned partitions.
 #[derive(Default)]
 struct Round {
-    /// The partitions that this round must still try. A partition leaves when it has loaded, or has
-    /// failed in a call of its own although the database is up.
+    /// The partitions that this round must still try. A partition is removed when it has loaded, or
+    /// when a call for that partition alone has failed while the database is up.
     pending: Batch,
     /// The partitions that `handle_failure` has already returned as failing in this round.
     reported: Batch,
@@ -107,8 +109,8 @@ impl LoadSchedule {
         }
     }
 
-    /// Returns when the next call is due, unless one is requested earlier. During a round, that is
-    /// at once.
+    /// Returns when the next scheduled call is due. While a round is under way, it is due
+    /// immediately. A request can cause an earlier call.
     pub(super) fn due(&self) -> Instant {
         if self.round.is_some() { Instant::ORIGIN } else { self.due }
     }
@@ -155,11 +157,11 @@ impl LoadSchedule {
         }
     }
 
-    /// Records a failed call, and returns the partitions that should count it as a failure of their
-    /// own, in the worker's status and for load balancing.
+    /// Records a failed call, and returns the partitions for which the caller should report a
+    /// failure, in the worker's status and to load balancing.
     ///
-    /// A round reports each partition at most once. Otherwise the healthy partitions that share
-    /// several calls with a bad one during the bisection would seem to keep failing.
+    /// A round reports each partition at most once. During a bisection, healthy partitions share
+    /// several failed calls with a bad partition, and would otherwise seem to keep failing.
     pub(super) fn handle_failure(&mut self, now: Instant, call: &LoadCall) -> Batch {
         let follows_success = std::mem::take(&mut self.last_call_succeeded);
         let round = match &mut self.round {
@@ -194,9 +196,10 @@ impl LoadSchedule {
         unreported
     }
 
-    /// Returns the round's next batch: a probe if a call has failed and none has succeeded.
-    /// Otherwise the healthy partitions come first, and then the suspects. Ends the round if
-    /// nothing is left.
+    /// Returns the round's next batch, or ends the round if nothing is left to load.
+    ///
+    /// If a call has failed in this round and none has succeeded, the batch is a probe. Otherwise
+    /// the healthy partitions come first, and then the suspects.
     fn next_in_round(&mut self, now: Instant) -> Option<Batch> {
         let round = self.round.as_ref()?;
         let batch = if round.failures > 0 && !round.has_succeeded {
@@ -210,10 +213,11 @@ impl LoadSchedule {
         batch
     }
 
-    /// Returns the `pending` partitions of the suspect that has the most of them, because that
-    /// suspect holds up the most tasks.
+    /// Finds the suspect with the most `pending` partitions, and returns those partitions. That
+    /// suspect goes first because it holds up the most tasks.
     fn largest_suspect(&self, pending: &Batch) -> Option<Batch> {
-        // `max_by_key` returns the last of equals. Reverse, so that the least recently tried wins.
+        // `max_by_key` returns the last of several equal elements. Reverse the order, so that a tie
+        // goes to the suspect that was tried least recently.
         let suspects = self.suspects.iter().rev().map(|suspect| suspect & pending);
         suspects.filter(|batch| !batch.is_empty()).max_by_key(Batch::len)
     }
@@ -222,8 +226,8 @@ impl LoadSchedule {
     /// too, because they may have been repaired while all other partitions have gone bad.
     fn next_probe(&mut self) -> Option<Batch> {
         let round = self.round.as_ref()?;
-        // Only one call has failed in this round, so `reported` holds its partitions. If it had
-        // only one, probing that one again would show nothing.
+        // Only one call has failed in this round, so `reported` holds the partitions of that call.
+        // If it was a single partition, exclude it: probing it again would show nothing new.
         let has_failed_alone = round.reported.len() == 1;
         let candidates =
             if has_failed_alone { &(&round.pending - &round.reported) } else { &round.pending };
@@ -231,9 +235,11 @@ impl LoadSchedule {
         candidates.iter().nth(self.probe_index).map(|&partition| Batch::from([partition]))
     }
 
-    /// Returns a batch for the oldest request: its healthy partitions, or if it has none, those in
-    /// one suspect. The batch includes what other requests want from the same healthy set or
-    /// suspect.
+    /// Returns the batch to load for the oldest request.
+    ///
+    /// If that request waits for any healthy partition, the batch consists of the healthy
+    /// partitions that any request waits for. Otherwise this picks a suspect that the oldest
+    /// request waits for, and returns those of its partitions that any request waits for.
     fn next_requested(&self, requests: &[&Batch]) -> Option<Batch> {
         let oldest = requests.first()?;
         let wanted: Batch = requests.iter().copied().flatten().copied().collect();
@@ -249,15 +255,16 @@ impl LoadSchedule {
     fn retry_requested(&mut self, now: Instant, partitions: &Batch, follows_success: bool) {
         // If only suspects have failed, there is nothing to do: their retry is scheduled already.
         let Some(partitions) = self.healthy_among(partitions) else { return };
-        // The database worked a moment ago, so these partitions are probably bad, such as one that
-        // the worker has just gained. Keep them apart, or they would fail the next load of the
-        // others.
+        // The database worked a moment ago, so one of these partitions is probably bad, for example
+        // one that the worker has just gained. Make them a suspect, or they would cause the next
+        // load of all other partitions to fail too.
         if follows_success {
             self.suspects.push(partitions);
         }
-        // If a round fell due during this call, it would retry at once. Clear its time, so that it
-        // waits for the backoff below too. Do that only if the previous call succeeded, or a stream
-        // of failing requests would postpone the round forever.
+        // If a round became due during this call, it would retry the failed partitions at once.
+        // Reset its start time, so that it waits for the backoff below. Do that only if the
+        // previous call succeeded. Otherwise a stream of failing requests would postpone the round
+        // forever.
         if follows_success && self.due <= now {
             self.due = NEVER;
         }
