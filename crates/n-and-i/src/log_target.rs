@@ -1,5 +1,5 @@
 //! The target of all events and metrics.
 
-/// Replaces the default target, the module's path, so that users' filters do not depend on the
-/// module layout.
+/// The target that we use instead of the default, which is the module's path. This keeps users' log
+/// filters independent of the module layout.
 pub(crate) const TARGET: &str = "n_and_i";

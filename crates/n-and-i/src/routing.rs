@@ -1,8 +1,8 @@
 //! Finds the owner of a key, so that a request can be served here or forwarded.
 //!
-//! Whether this worker owns the key comes from its own lease, and is certain. Which other worker
-//! owns it comes from a cached view. That is only a hint, so the receiver of a forwarded request
-//! checks its own lease again.
+//! A worker knows for certain whether it owns a key itself, because it checks its own lease. To
+//! learn which other worker owns a key, it consults a cached view of the group. That answer may be
+//! outdated, so the worker that receives a forwarded request checks its own lease again.
 
 mod gateway;
 mod owner;

@@ -1,8 +1,10 @@
 //! The record of the partitions whose state in a `Shards` cannot be saved at present.
 //!
-//! Moving such a partition to another worker would lose that state. So at each renewal the worker
-//! pins these partitions, which keeps a rebalance from revoking them. One failed save is enough for
-//! a pin. So is a save that hangs, because a rebalance could come before its timeout.
+//! Moving such a partition to another worker would lose the unsaved state. So at each renewal the
+//! worker *pins* these partitions, which keeps a rebalance from revoking them.
+//!
+//! A partition is pinned as soon as one save has failed. It is also pinned while a save hangs,
+//! because a rebalance could otherwise revoke it before that save times out.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -17,14 +19,15 @@ pub(crate) struct Unsaved(Arc<Mutex<Slab<SaveRecord>>>);
 
 struct SaveRecord {
     partition: i32,
-    /// From when the partition is pinned: when the save counts as hanging, or at once after a
-    /// failure. It is compared on read, which saves a timer per save.
+    /// The time from which the partition is pinned. At first, this is when the save will count as
+    /// hanging. A failed attempt moves it into the past. Readers compare it with the current time,
+    /// so that a save needs no timer.
     pinned_from: Instant,
 }
 
 impl Unsaved {
-    /// Records that a save begins. `interval` is the group's interval. Keep the result through all
-    /// retries, until one has succeeded.
+    /// Records that a save begins. `interval` is the group's interval. Keep the returned
+    /// `PendingSave` across retries, and drop it once an attempt has succeeded.
     pub(crate) fn begin_save(
         &self,
         partition: i32,

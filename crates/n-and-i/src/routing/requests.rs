@@ -1,7 +1,8 @@
 //! Counts how the requests of the forwarding layer end, and logs some of those that fail.
 //!
-//! The event is only `info`, because a slow handler or a caller that leaves causes it in a healthy
-//! group too. An alert judges the share of such requests.
+//! A failed request is logged only at `info`, because requests fail in a healthy group too, for
+//! example when a handler is slow or a client disconnects. It is left to an alert on the metric to
+//! decide whether too large a fraction of them fails.
 
 use std::error::Error;
 use std::sync::Mutex;
@@ -14,25 +15,29 @@ use crate::telemetry::requests::{OUTCOMES, RequestOutcome};
 use crate::telemetry::throttle::Throttle;
 use crate::worker::Handle;
 
-/// Reports the requests of one layer. For `n-and-i-tower` only, and no stable interface.
+/// Counts and logs the requests of one forwarding layer. Only `n-and-i-tower` uses this, and it is
+/// not a stable interface.
 #[expect(missing_debug_implementations, reason = "users do not see it")]
 pub struct Requests {
     worker: Handle,
     meter: RequestMeter,
-    /// One for each outcome, so that callers that leave do not hide the other failures.
+    /// Each outcome has its own log throttle, so that frequent disconnects by clients do not
+    /// suppress the log events of other failures.
     throttles: [Mutex<Throttle>; OUTCOMES.len()],
 }
 
 impl Requests {
-    /// Creates the series, at zero.
+    /// Registers the request counters, each with the value zero.
     pub fn new(worker: &Handle) -> Self {
         let meter = RequestMeter::new(&worker.hub.group);
         Self { worker: worker.clone(), meter, throttles: Default::default() }
     }
 
-    /// Counts a request, and logs a failed one unless one with that outcome was logged recently.
+    /// Counts a request. If the request failed, this also logs it, unless another request with the
+    /// same outcome was logged recently.
     ///
-    /// `address` is that of the request's latest owner, if that was another replica.
+    /// `address` is the address of the last owner that was found for the request's key, if that
+    /// owner was another replica.
     pub fn record(
         &self,
         outcome: RequestOutcome,
