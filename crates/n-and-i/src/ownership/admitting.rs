@@ -1,14 +1,16 @@
-//! Counts, for each partition task, the `KeyedState`s that still have admitted requests.
+//! Counts, for each partition task, the `KeyedState`s whose admitted requests are still running.
 //!
-//! A request takes its guard from one state, but its handler may update others. So after a
-//! revocation, each state goes on taking calls until the requests of all states have ended.
+//! A partition task can serve several `KeyedState`s. A request is admitted by one of them, but its
+//! handler may update the others too. So after a revocation, every state must keep accepting calls
+//! until the requests of all states have ended.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use event_listener::Event;
 
-/// The counts of one worker, by the [generation](super::Partition::generation) of the task.
+/// How many states still have running requests, for each partition task of one worker. The key is
+/// the task's [generation](super::Partition::generation).
 #[derive(Default)]
 pub(crate) struct Admitting {
     counts: Mutex<BTreeMap<i64, usize>>,
@@ -23,8 +25,8 @@ struct Counted<'a> {
 }
 
 impl Admitting {
-    /// Runs `requests`, which ends when one state has no admitted request left. Then waits until
-    /// the same holds for the task's other states.
+    /// Awaits `requests`, which completes when one state's admitted requests have all ended. Then
+    /// waits until the requests of the task's other states have ended too.
     pub(crate) async fn until_all_have_ended<E>(
         &self,
         generation: i64,

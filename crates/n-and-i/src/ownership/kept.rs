@@ -1,10 +1,11 @@
-//! The worker's account of state that outlived its lease unsaved.
+//! Tracks in-memory state that was not yet saved when its lease expired.
 //!
 //! `Shards` holds the user's state for each partition in memory, and keeps it if the lease expires
-//! before it is saved. It may then be saved only if [`Continuity`] proves that no other worker has
-//! owned the partition, because the save could otherwise overwrite newer data. The worker does not
-//! know the state's type, so it holds only a [`Claim`] for it. It reports the state as lost as soon
-//! as that proof can no longer come.
+//! before it is saved. Saving it later could overwrite another owner's newer data. So such a *late
+//! save* is allowed only if [`Continuity`] proves that no other worker has owned the partition.
+//!
+//! The worker does not know the state's type, so it tracks only a [`Claim`] that stands for the
+//! state. As soon as the proof has become impossible, the worker reports the state as lost.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,22 +15,24 @@ use n_and_i_core::Instant;
 
 use super::continuity::Continuity;
 
-/// For how many intervals a claim waits for its partition to come back. A lease table expires after
-/// this long without a request, and can then prove nothing.
+/// For how many intervals a claim waits for the worker to regain its partition. After this long
+/// without a request, the lease table expires, so it can no longer provide the proof.
 const KEPT_INTERVALS: u32 = 6;
-/// For how many intervals a claim keeps a rebalance from moving its partition. The partition may
-/// take `KEPT_INTERVALS` to come back, and its next task gets as long again to reach the late save.
-/// The partition serves nothing meanwhile, so a worker whose task keeps failing before the save
-/// must not keep it for ever.
+/// For how many intervals a claim prevents a rebalance from moving its partition.
+///
+/// The worker may need `KEPT_INTERVALS` to regain the partition, and the partition's next task gets
+/// the same time again to begin the late save. There must be a limit, because the partition serves
+/// nothing in the meantime. Without one, a worker whose task keeps failing before the save would
+/// keep the partition for ever.
 const PINNED_INTERVALS: u32 = 2 * KEPT_INTERVALS;
 
-/// The claim of one partition's state to a late save.
+/// Stands for one partition's unsaved state, which is waiting for a late save.
 pub(crate) struct Claim {
     pub(crate) partition: i32,
-    /// The fencing token under which the state was served, for the log if the state is lost.
+    /// The fencing token under which the state was served. It is logged if the state is lost.
     pub(crate) token: i64,
-    /// Until when the state's own lease kept other workers out. The proof must cover the time
-    /// since.
+    /// The time until which the state's own lease kept other workers out. A late save needs proof
+    /// that the partition has had no other owner since then.
     pub(crate) exclusive_until: Instant,
     is_settled: AtomicBool,
 }
@@ -54,9 +57,10 @@ impl Claim {
         !self.is_settled() && now < self.exclusive_until.saturating_add(interval * PINNED_INTERVALS)
     }
 
-    /// Returns whether a late save is still possible: the registry's answers show no other owner,
-    /// and the partition is back or may yet come back. `leased` are the partitions of the live
-    /// lease, in ascending order.
+    /// Returns whether a late save is still possible. That requires that the registry's answers
+    /// show no other owner, and that the worker has regained the partition or may still regain it.
+    ///
+    /// `leased` holds the partitions of the live lease, in ascending order.
     pub(crate) fn is_tenable(
         &self,
         now: Instant,

@@ -1,5 +1,5 @@
-//! What `pause` does on a lease, a partition and a task: it sleeps until a timer fires or the lease
-//! ends, but always yields once.
+//! The shared implementation of `pause` for `Lease`, `Partition` and `Task`. It sleeps until a
+//! timer fires or the lease ends, and always yields at least once.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -7,10 +7,11 @@ use std::task::Poll;
 
 /// Completes when either future does, but never on its first poll.
 ///
-/// The user's loop may await nothing but this. If it then never yielded, the loop could not be
-/// cancelled, and would block the other work and the renewals on its thread.
+/// This may be the only thing that the user's loop awaits. If it did not yield, such a loop could
+/// not be cancelled, and would block the other work and the lease renewals on its thread.
 ///
-/// It is no `async fn`, whose future would be larger, because every idle task stores one.
+/// This is not an `async fn`, because that would produce a larger future, and every idle task
+/// stores one.
 pub(super) fn pause(
     mut ended: Pin<&mut impl Future>,
     mut sleep: Pin<&mut impl Future>,

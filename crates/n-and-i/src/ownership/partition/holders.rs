@@ -1,4 +1,5 @@
-//! Tracks who could be in the middle of a job on a partition. In doubt, a holder counts as busy.
+//! Tracks who could be in the middle of a job on a partition. When in doubt, a holder counts as
+//! busy.
 //!
 //! When the lease has expired and the time for finishing jobs is over, another worker may get the
 //! partition. The work may then be kept only if no job is running. The library cannot see jobs, but
@@ -9,8 +10,8 @@ use slab::Slab;
 
 use super::probe::loops::Loops;
 
-/// Every clone of a `Partition`, and every supervisor, which polls the partition's work and drops
-/// it at the drain deadline.
+/// The holders of one partition: every clone of its `Partition`, and every supervisor. A supervisor
+/// polls the partition's work, and drops it at the drain deadline.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Holders(Slab<Holder>);
 
@@ -30,8 +31,10 @@ impl Holders {
         self.0.remove(id.0)
     }
 
-    /// Returns whether the work waits in `live()` and does nothing else, so that it may be kept. At
-    /// least one holder must wait: work whose holders are all passive has not asked to be kept.
+    /// Returns whether the work is doing nothing but waiting in `live()`, so that it may be kept.
+    ///
+    /// At least one holder must actually be waiting. If all holders are merely passive, the work
+    /// has not called `live()`, and so has not asked to be kept.
     pub(super) fn all_wait(&self) -> bool {
         self.0.iter().all(|(_, holder)| holder.is_idle())
             && self.0.iter().any(|(_, holder)| holder.loops.any_waits())
@@ -47,8 +50,9 @@ impl Holders {
 /// What is known about one clone of a `Partition`, or one supervisor. The default counts as busy.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Holder {
-    /// Whether it counts as running no job, although it does not wait in `live()`: a parent that
-    /// only hands out clones, or a supervisor that has found no job in its work.
+    /// Whether the holder is assumed to run no job, even though it is not waiting in `live()`. This
+    /// applies to a parent that only hands out clones, and to a supervisor that has found no job in
+    /// its work.
     is_passive: bool,
     /// Whether it was told that the partition is not live, and has not waited in `live()` since.
     saw_end: bool,
@@ -57,8 +61,9 @@ pub(super) struct Holder {
 }
 
 impl Holder {
-    /// Returns the holder for the handle that the work receives. Until it asks about the lease, it
-    /// counts as a parent that only hands out clones. Any of the work's loops can borrow it.
+    /// Returns the holder for the handle that is passed to the work. Until the work uses that
+    /// handle to query the lease, it counts as a parent that only hands out clones. It also counts
+    /// as shared, because any of the work's loops can borrow it.
     pub(super) fn passive() -> Self {
         Self { is_passive: true, saw_end: false, loops: Loops::shared() }
     }
@@ -67,9 +72,10 @@ impl Holder {
         self.is_passive = is_passive;
     }
 
-    /// Records what a check such as `is_live()` has told the holder. The check may come from any
-    /// loop, so from now on assume that several loops share this handle, some of which the library
-    /// may be unable to see.
+    /// Records the result that a check such as `is_live()` has returned to the holder.
+    ///
+    /// We cannot tell which loop made the check. So from now on, assume that several loops share
+    /// this handle, and that some of them may be invisible to the library.
     pub(super) fn observe(&mut self, is_live: bool) {
         if !is_live {
             self.saw_end = true;
@@ -77,7 +83,7 @@ impl Holder {
         self.loops.suspect_sharing();
     }
 
-    /// Records that a holder that saw the lease end has not quit, but waits in `live()`.
+    /// Records that the holder did not quit after it saw the lease end, but is waiting in `live()`.
     pub(super) fn forget_end(&mut self) {
         self.saw_end = false;
     }

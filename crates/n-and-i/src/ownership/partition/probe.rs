@@ -1,19 +1,19 @@
-//! Implements `Partition::live`, and finds out whether the work waits for anything beside it.
+//! Implements `Partition::live`, and detects whether the work is also waiting for something else.
+//!
+//! This matters after the lease has expired, because work may outlive the drain window only if it
+//! is not running a job.
 //!
 //! In `join!(a(&partition), b(&partition))`, one branch can wait in `live()` while the other is in
-//! a job, and the handle cannot tell. But whatever is pending must keep a clone of the waker. So
-//! the probe polls with its own waker, and compares the number of its clones with the number of
-//! pending `live()` calls.
+//! a job, and the shared handle cannot tell. But every pending future has to keep a clone of the
+//! waker. So the probe polls the work with its own waker, and compares the number of clones of that
+//! waker with the number of pending `live()` calls.
 //!
-//! A combinator such as `FuturesUnordered` keeps one clone for all its futures, which hides them
-//! from that count. So if `live()` is called behind such a combinator, on a handle that another
-//! loop may share, [`Loops`](loops::Loops) counts that handle as busy.
+//! A combinator such as `FuturesUnordered` keeps a single clone for all its futures, so they do not
+//! show up in that count. If `live()` is called inside such a combinator, on a handle that another
+//! loop may share, [`Loops`](loops::Loops) therefore treats the handle as busy.
 //!
-//! No other module inspects wakers or addresses, and work that never calls `live()` does not depend
-//! on this one.
-//!
-//! The answer matters during a lapse, because work may outlive the drain window only if it runs no
-//! job.
+//! No other module inspects wakers or addresses. Work that never calls `live()` does not depend on
+//! this module.
 
 pub(super) mod loops;
 
@@ -34,7 +34,8 @@ thread_local! {
     static POLLING: Cell<Option<Polling>> = const { Cell::new(None) };
 }
 
-/// A probe's poll in progress, through which `live()` calls inside the work report to the probe.
+/// Describes a probe's poll in progress. The `live()` calls inside the work use it to report to the
+/// probe.
 #[derive(Clone, Copy)]
 struct Polling {
     /// The address of the work's `SharedLife`. It tells whether a call of `live()` is about the
@@ -50,8 +51,8 @@ struct Polling {
 pub(super) struct Probe {
     /// The address of the work's `SharedLife`, for [`Polling::life`].
     life: usize,
-    /// The waker whose clones are counted. It is kept between polls: some reactors wake each waker
-    /// that they replace, so a new one for each poll would spin.
+    /// The waker whose clones are counted. It is reused across polls, because some reactors wake
+    /// the old waker whenever they replace it. With a new waker for each poll, the task would spin.
     relay: Option<Arc<Relay>>,
     /// How many `live()` calls were pending after the previous poll.
     waits: usize,
@@ -68,9 +69,11 @@ impl Probe {
         self.poll_counting(work, cx.waker()).0
     }
 
-    /// Polls `work` during a lapse. Also returns whether it may wait both in `live()` and for
-    /// something else, which could be a job. That is false if no `live()` call is pending here: the
-    /// work's other holders then decide whether it is busy.
+    /// Polls `work` during a lapse.
+    ///
+    /// The second value is true if the work is waiting in `live()` and may also be waiting for
+    /// something else, which could be a job. It is false if no `live()` call is pending in this
+    /// future. In that case, the work's other holders determine whether it is busy.
     pub(super) fn poll_lapsed<F: Future>(
         &mut self,
         work: Pin<&mut F>,
@@ -83,16 +86,16 @@ impl Probe {
         });
         relay.was_woken.store(false, Ordering::SeqCst);
         let (polled, waits) = self.poll_counting(work, &Waker::from(Arc::clone(&relay)));
-        // One reference is `relay` itself, and the work keeps the others. A future that wakes
-        // itself to yield keeps none although it is busy, which `was_woken` reveals.
+        // One reference is `relay` itself, and all others are wakers that the work has kept. A
+        // future that yields by waking itself is busy but keeps no waker, so check `was_woken` too.
         let kept_wakers = Arc::strong_count(&relay) - 1;
         let only_waits = kept_wakers == waits && !relay.was_woken.load(Ordering::SeqCst);
         if std::mem::replace(&mut self.waits, waits) == waits {
             self.relay = Some(relay);
         } else {
-            // A loop has begun or ceased to wait, so a job may just have ended. An operation that
-            // it cancelled may have left a clone of the waker behind, which would look like a
-            // running job. So poll again with a new waker.
+            // A loop has started or stopped waiting, so a job may have just ended. If that job
+            // cancelled an operation, the operation may have left a clone of the waker behind,
+            // which would look like a running job. So poll again with a new waker.
             cx.waker().wake_by_ref();
         }
         (polled, waits > 0 && !only_waits)
@@ -149,8 +152,8 @@ fn life_address(guard: &HolderGuard) -> usize {
     Arc::as_ptr(&guard.shared).addr()
 }
 
-/// A pending call of `live()`. Its loop counts as waiting until this is dropped, which covers a
-/// call that is cancelled.
+/// A pending call of `live()`. The calling loop counts as waiting until this guard is dropped, so
+/// the wait also ends if the call is cancelled.
 struct PendingLive<'a>(&'a HolderGuard);
 
 impl<'a> PendingLive<'a> {
@@ -184,16 +187,17 @@ impl Drop for PendingLive<'_> {
 /// Records that a loop on this holder begins to wait in `live()`.
 fn begin_wait(holder: &mut Holder, caller: Caller) {
     holder.loops.begin_wait(caller);
-    // A holder remembers that it was told of the lease's end, because its loop may have quit, and
-    // the work must then restart. A loop that now waits has not quit, so the holder can forget
-    // that. But not if the handle may have another loop, which could be the one that quit.
+    // A holder remembers that it has seen the lease end, because its loop may have quit, in which
+    // case the work must restart. This loop is now waiting, so it has not quit, and the flag can be
+    // cleared. Keep the flag if another loop may be using the same handle, because that loop could
+    // be the one that quit.
     if !holder.loops.may_be_in_job() {
         holder.forget_end();
     }
 }
 
-/// Records that a `live()` call keeps one clone of this waker, if it is the waker that the current
-/// probe counts.
+/// Counts a pending `live()` call that holds a clone of `waker`. Does nothing unless `waker` is the
+/// one that the current probe is counting.
 fn count_wait(waker: &Waker) {
     if let Some(polling) = POLLING.get()
         && polling.waker == waker.data().addr()

@@ -22,9 +22,9 @@ pub(crate) struct Running {
 impl Running {
     /// Returns the number for a new task, which is greater than that of every earlier task.
     ///
-    /// Users read it as `Partition::generation`, and store it beside the fencing token, whose type
-    /// it has. A task that restarts under one lease keeps its token, so only this number lets a
-    /// storage refuse the late writes of the task before it.
+    /// Users read this number as `Partition::generation`, and store it next to the fencing token,
+    /// which is why it has the same type. A task that restarts under the same lease keeps its
+    /// token. So a storage needs this number to reject late writes from the previous task.
     pub(crate) const fn next_generation(&mut self) -> i64 {
         self.generation += 1;
         self.generation
@@ -45,9 +45,10 @@ impl Running {
         self.working.remove(&number)?
     }
 
-    /// Keeps the hold on a revoked partition until its work ends. Returns a hold that nothing
-    /// needs, for the caller to end: this one if no work runs, or else one from an earlier
-    /// revocation.
+    /// Stores the hold on a revoked partition until the partition's work ends.
+    ///
+    /// Returns a hold that is no longer needed, which the caller must end. That is `hold` itself if
+    /// no work is running, and otherwise the hold from an earlier revocation, if there was one.
     pub(crate) fn keep(&mut self, hold: Hold) -> Option<Hold> {
         match self.working.get_mut(&hold.partition().into()) {
             Some(kept) => kept.replace(hold),

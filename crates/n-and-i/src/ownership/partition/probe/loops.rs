@@ -4,13 +4,15 @@
 //! idle. A loop counts as being in a job from when `live()` returns `true` to it until it waits in
 //! `live()` again.
 //!
-//! The probe finds the jobs that no call of `live()` announces. But it cannot see into a spawned
-//! task, or behind a combinator that has its own wakers, such as `FuturesUnordered`.
+//! A job can also run without a preceding call of `live()`. The probe detects such jobs, but it
+//! cannot see into a spawned task, or into a combinator that has its own wakers, such as
+//! `FuturesUnordered`.
 
 use std::collections::BTreeSet;
 
-/// The most callers that a handle tracks as being in a job. A short-lived caller never waits again,
-/// and so is never removed. Beyond this limit, the handle counts as busy for good.
+/// The maximum number of callers that a handle tracks as being in a job. The set needs a bound,
+/// because a short-lived caller never waits again, and so is never removed. Once the limit is
+/// exceeded, the handle counts as busy permanently.
 const MAX_CALLERS: usize = 1_024;
 
 /// What the calls of `live()` on one handle have shown about its loops.
@@ -27,13 +29,14 @@ pub(in crate::ownership::partition) struct Loops {
 }
 
 impl Loops {
-    /// For the handle that the work receives, which any of its loops can borrow.
+    /// Creates the state for the handle that is passed to the work. It counts as shared from the
+    /// start, because any of the work's loops can borrow it.
     pub(in crate::ownership::partition) fn shared() -> Self {
         Self { may_be_shared: true, ..Self::default() }
     }
 
-    /// Records a question such as `is_live()`. It comes without a waker, so it may be from any
-    /// loop, and the handle may have several users from now on.
+    /// Records a synchronous call such as `is_live()`. Such a call has no waker that would identify
+    /// its loop, so from now on we must assume that the handle has several users.
     pub(in crate::ownership::partition) fn suspect_sharing(&mut self) {
         self.may_be_shared = true;
     }
@@ -44,9 +47,9 @@ impl Loops {
 
     /// Returns whether a loop on this handle may be in the middle of a job.
     ///
-    /// Behind a combinator such as `FuturesUnordered`, a loop that never calls `live()` is
-    /// invisible. So a handle that is used there, and may have a second user, always counts as
-    /// busy.
+    /// Inside a combinator such as `FuturesUnordered`, we cannot see a loop that never calls
+    /// `live()`. So if the handle is used inside such a combinator and may have a second user, it
+    /// always counts as busy.
     pub(in crate::ownership::partition) fn may_be_in_job(&self) -> bool {
         let may_hide_a_loop = self.hidden_waker.is_some() && self.may_be_shared;
         !self.in_job.is_empty() || may_hide_a_loop
@@ -70,9 +73,9 @@ impl Loops {
         self.waits -= 1;
     }
 
-    /// Notes whether the handle may have several users, which matters only if one of them is
-    /// hidden. The handle counts as having one user for as long as every call is hidden and has the
-    /// same waker.
+    /// Updates `may_be_shared` for a call of `live()`. The handle counts as having a single user
+    /// only as long as every call is hidden and uses the same waker. The flag has no effect unless
+    /// at least one caller is hidden.
     fn record(&mut self, caller: Caller) {
         let is_only_user = match caller {
             Caller::Hidden { waker, .. } => {
@@ -89,18 +92,21 @@ impl Loops {
 
 /// Identifies a loop that calls `live()`.
 ///
-/// Where the probe cannot see, the waker's address tells async tasks apart, and the address of the
-/// pinned call tells the loops of one task apart. A loop that uses several addresses only looks
-/// busier than it is. But loops of one spawned task that box each call can get the same address.
-/// They then count as one loop, and a job can be missed. The documentation of `Partition::live`
-/// lists this limit.
+/// A loop that the probe cannot see is identified by two addresses. The waker's address
+/// distinguishes async tasks, and the address of the pinned `live()` future distinguishes the loops
+/// within one task.
+///
+/// If one loop uses several addresses, it merely looks busier than it is. The opposite case is
+/// dangerous: loops in one spawned task that box each call can get the same address. They then
+/// count as one loop, and a job can be missed. The documentation of `Partition::live` lists this
+/// limitation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Caller {
     /// Any loop that the partition's probe polls with its own waker. These need no separate
     /// identities, because the probe sees whether one of them is in a job.
     Probed,
-    /// A loop within a probe's poll, behind a combinator with its own wakers or another partition's
-    /// probe.
+    /// A loop that runs within a probe's poll, but which the partition's probe cannot see. It is
+    /// inside a combinator that has its own wakers, or inside another partition's probe.
     Hidden { waker: usize, call: usize },
     /// A loop in an async task that no probe polls.
     Spawned { waker: usize, call: usize },
