@@ -1,4 +1,5 @@
-//! When a slice ends, and when the runtime must check its sockets, as a pure state machine.
+//! A pure state machine that decides when a slice ends, and when the runtime must check its
+//! sockets.
 
 #[cfg(test)]
 mod tests;
@@ -9,29 +10,33 @@ use n_and_i_core::Instant;
 
 use super::order::Interruption;
 
-/// The most turns in one slice, so that it also ends on a paused clock. The driver may run on the
-/// same thread, and must renew its lease.
+/// The maximum number of turns in one slice. It ensures that a slice ends even if the clock is
+/// paused. The set has to yield, because the driver may run on the same thread and must renew its
+/// lease.
 pub(crate) const MAX_TURNS: usize = 128;
 
-/// No turn begins after a slice has lasted this long. A future that wakes itself does not end the
-/// slice sooner: combinators such as `buffered` do that for each round trip, and a busy runtime has
-/// few polls to spare.
+/// The length of a slice. No new turn begins after this time.
+///
+/// A slice does not end early when a future wakes itself. Combinators such as `buffered` do that
+/// for each round trip, and a busy runtime polls the set too rarely to spend a poll on each.
 const TIME_SLICE: Duration = Duration::from_millis(10);
 
-/// The bounds on how long a busy set works between two *checks*, in which the runtime looks at its
-/// sockets and timers.
+/// The lower and upper bound on how long a busy set works between two *checks*. In a check, the
+/// runtime polls its sockets and timers.
 ///
-/// By itself, Tokio checks only once in 61 polls, so the set asks for it. On an otherwise idle
-/// thread that is quick, and frequent checks keep round trips short. But beside another busy task,
-/// the set must wait for those 61 polls each time. So it works as long as the last check took.
+/// By itself, Tokio checks only once every 61 polls, so the set requests checks explicitly. On an
+/// otherwise idle thread, a check is quick, and frequent checks keep round trips short. But if
+/// another task is busy too, the set has to wait for those 61 polls each time. To suit both cases,
+/// the set works for as long as the last check took, within these bounds.
 const MIN_IO_PERIOD: Duration = Duration::from_millis(1);
 const MAX_IO_PERIOD: Duration = Duration::from_millis(100);
 
-/// How many slices in a row may end after one turn because they began without budget.
+/// How many consecutive slices may be cut short after one turn because they began without budget.
 ///
-/// Further turns would be in vain, and futures with a backlog would then queue up among the others.
-/// But the user may have joined the loop to a busy future that never leaves it any budget. After
-/// this many slices, the futures take their turns without, because they must notice a revocation.
+/// Without budget, further turns would make no progress, and futures with a backlog would end up in
+/// the same queues as the others. However, the user may have joined the loop with a busy future
+/// that never leaves any budget. So after this many slices, the futures get their turns even
+/// without budget, because they must be able to notice a revocation.
 const PATIENCE: u8 = 8;
 
 /// What a set remembers from one slice to the next.
@@ -41,7 +46,7 @@ pub(super) struct TimeSlices {
     slices_without_budget: u8,
     /// How long the set has worked since it last asked for a check.
     busy_for: Duration,
-    /// When the set asked for a check, until its next slice.
+    /// When the set requested a check. Cleared when the next slice begins.
     check_asked_at: Option<Instant>,
     /// How long the latest check took.
     check_took: Duration,
@@ -54,7 +59,7 @@ pub(super) struct Slice {
     budget: Budget,
 }
 
-/// What the next turn of a slice gets of the runtime's budget.
+/// How much of the runtime's budget is available to the next turn of a slice.
 #[derive(Clone, Copy)]
 enum Budget {
     Whole,
@@ -73,8 +78,8 @@ pub(super) enum NextPoll {
 }
 
 impl TimeSlices {
-    /// Begins a slice for a queue with `waiting` tickets. It has no more turns than that, so that
-    /// futures that keep waking each other do not prolong it.
+    /// Begins a slice for a queue that holds `waiting` tickets. The slice gets at most that many
+    /// turns, so that futures that keep waking each other cannot prolong it.
     pub(super) fn begin(&mut self, now: Instant, waiting: usize, has_budget: bool) -> Slice {
         if let Some(asked_at) = self.check_asked_at.take() {
             self.check_took = now.saturating_duration_since(asked_at);
@@ -93,7 +98,8 @@ impl TimeSlices {
     pub(super) fn end(&mut self, slice: &Slice, now: Instant) -> NextPoll {
         self.busy_for += now.saturating_duration_since(slice.began);
         let period = self.check_took.clamp(MIN_IO_PERIOD, MAX_IO_PERIOD);
-        // A slice that began without budget has followed other work of unknown length.
+        // If the slice began without budget, other work ran before it in the same poll. We do not
+        // know for how long, so request a check in that case too.
         if self.busy_for < period && self.slices_without_budget == 0 {
             return NextPoll::AtOnce;
         }
