@@ -1,8 +1,11 @@
 //! Keeps a password out of messages if a wrong separator has made it a part of an address.
 //!
-//! Other clients take `host,password=secret`. In a URL, all of that is the name of a host, a
-//! service or a socket. Some such URLs connect, as when the password counts as one dead sentinel of
-//! three, so they must not be refused. Likewise, all of `secret%40host` is the name of a host.
+//! Some other Redis clients accept `host,password=secret`. In a URL, that whole text is parsed as
+//! the name of a host, a sentinel service or a socket. The same happens with `secret%40host`, which
+//! is parsed as a host name.
+//!
+//! We cannot reject all such URLs, because some of them work. For example, in a list of three
+//! sentinels, the password may simply count as one dead sentinel.
 
 use percent_encoding::percent_decode_str;
 use redis::RedisError;
@@ -10,7 +13,8 @@ use redis::RedisError;
 /// Names the mistake and its remedy.
 pub(crate) const MISTAKE: &str = "a password seems to be misplaced: write user:password@ before the host, or ?pass= after a socket";
 
-/// Returns whether a URL, or a part of one, sets a password before its parameters start.
+/// Returns whether a URL, or a part of one, seems to have a misplaced password before the `?` that
+/// starts its parameters.
 pub(crate) fn is_in(url: &str) -> bool {
     let (address, _) = url.split_once('?').unwrap_or((url, ""));
     hosts(address).contains("%40")
@@ -40,7 +44,7 @@ pub(crate) fn hide_in_reply(error: RedisError) -> RedisError {
     }
 }
 
-/// Returns the text up to the `=` after which a password starts, if it has one.
+/// If `text` contains something like `password=`, returns everything before that `=`.
 fn before_password(text: &str) -> Option<&str> {
     text.match_indices('=').map(|(index, _)| &text[..index]).find(|before| {
         let name = before.trim_end().to_ascii_lowercase();
