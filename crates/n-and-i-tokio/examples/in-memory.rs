@@ -1,4 +1,4 @@
-//! Three workers of one process share ten tasks, without Redis. One joins after the other.
+//! Three workers in one process share ten tasks, without Redis. The workers join one after another.
 //!
 //! cargo run -p n-and-i-tokio --example in-memory
 
