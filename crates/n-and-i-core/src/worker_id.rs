@@ -4,10 +4,12 @@ use core::fmt;
 
 /// A worker's unique id: a random 128-bit number that is never reused.
 ///
-/// The store cannot tell two workers with one id apart, and both would own the same tasks. So never
-/// use a constant, and never derive the id from a host name or a setting. This crate has no random
-/// numbers: call `n_and_i::random_worker_id()`, or pass 128 bits from the operating system, such as
-/// those of the crate `getrandom`, to [`from_u128`](Self::from_u128).
+/// If two workers have the same id, the store cannot tell them apart, and both would own the same
+/// tasks. So never use a constant, and never derive the id from a host name or a setting.
+///
+/// This crate does not generate random numbers. To create an id, call
+/// `n_and_i::random_worker_id()`. Alternatively, get 128 random bits from the operating system, for
+/// example with the crate `getrandom`, and pass them to [`from_u128`](Self::from_u128).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WorkerId(u128);
 

@@ -3,7 +3,8 @@
 use core::fmt;
 use core::num::NonZeroU32;
 
-/// Index `i` of `n`, with `i < n`: one of `n` equal parts of the tasks.
+/// A worker's index `i` and the number of workers `n`, with `i < n`. A pair stands for one of `n`
+/// equal parts of the tasks.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Pair {
     i: u32,
@@ -11,7 +12,7 @@ pub struct Pair {
 }
 
 impl Pair {
-    /// The pair `(i, n)`, or none unless `i < n`.
+    /// Creates the pair `(i, n)`. Returns `None` unless `i < n`.
     pub const fn new(i: u32, n: u32) -> Option<Self> {
         match NonZeroU32::new(n) {
             Some(count) if i < n => Some(Self { i, n: count }),
@@ -47,12 +48,16 @@ impl fmt::Debug for Pair {
     }
 }
 
-/// The tasks that a lease covers: the **intersection** of the worker's pairs in the last two
-/// intervals that have ended. In a stable group the two pairs are equal.
+/// The set of tasks that a lease covers.
 ///
-/// Workers learn of a new pair at different times, but one that has a lease is at most one interval
-/// behind another. So the shares of any two workers rest on at least one common interval, and in
-/// one interval no task belongs to two pairs. No task therefore belongs to both shares.
+/// A worker gets one [`Pair`] for each interval that has ended. Its share is the **intersection**
+/// of its last two pairs: the tasks that belong to both. In a stable group, the two pairs are
+/// equal.
+///
+/// Using the intersection keeps tasks exclusive while the group changes. Workers learn their new
+/// pairs at different times, but of any two workers with a lease, one is at most one interval
+/// behind the other. So their shares each include a pair from the same interval. The pairs of one
+/// interval never overlap, and therefore neither do the two shares.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Share {
     pairs: [Pair; 2],
@@ -65,8 +70,10 @@ impl Share {
         Self { pairs: [pair, previous] }
     }
 
-    /// Returns the pair if both pairs are equal. Returns `None` during a rebalance, when
-    /// `task_id % n == i` for either pair alone would assign some tasks to two workers.
+    /// Returns the worker's pair `(i, n)`, if the share's two pairs are equal.
+    ///
+    /// Returns `None` during a rebalance, when the two pairs differ. Selecting tasks with
+    /// `task_id % n == i` for only one of them would then give some tasks to two workers.
     pub fn pair(self) -> Option<Pair> {
         let [pair, previous] = self.pairs;
         if pair == previous { Some(pair) } else { None }

@@ -1,7 +1,8 @@
 //! Builds each output from the state at the time of the poll.
 //!
-//! The outbox records only which kinds of output are pending. So after several inputs without a
-//! poll, the caller gets the latest state and no outdated steps.
+//! The outbox records only which kinds of output are pending, not their contents. So a caller that
+//! passes several inputs before it polls sees only the latest state, and none of the intermediate
+//! ones.
 
 use core::num::NonZeroU32;
 
@@ -20,7 +21,8 @@ impl Machine {
         let report = match kind {
             OutputKind::Ownership => {
                 let output = self.outbox.ownership_output(self.lease())?;
-                // A shutdown must know whether `handle_drained` may be about an earlier `Expire`.
+                // Remember that this `Expire` starts a drain outside a shutdown. If a shutdown
+                // follows, it must know that a call of `handle_drained` may refer to this drain.
                 if matches!(output, Output::Expire(_)) && !self.hand_offs.has_revoked() {
                     self.ownership.open_drain();
                 }
@@ -55,9 +57,10 @@ impl Machine {
         let (attempt, request) = self.requests.in_flight()?;
         Some(match request {
             Request::Registration => {
-                // The registry must not count a request that the worker has given up (rule 6 in
-                // `rules/pairs.md`). So convert the worker's timeout to server time by the lower
-                // bound, which makes the registry's deadline come first.
+                // The registry must not count a request that has already timed out on the worker
+                // (rule 6 in `rules/pairs.md`). So send the timeout along, converted to server
+                // time. Use the lower bound of that time, so that the registry's deadline passes
+                // before the worker's.
                 let timeout = self.requests.deadline()?;
                 let not_after = self.clock.map(|clock| clock.latest().earliest_at(timeout));
                 Output::Register { attempt, not_after }
