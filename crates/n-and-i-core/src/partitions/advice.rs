@@ -1,11 +1,18 @@
-//! The *advice* that a registry stores for workers to follow: the plan of load balancing, each
-//! worker's part of it, and operators' commands that take a worker out of service or put it back.
+//! Instructions that the registry stores for workers, together called *advice*.
 //!
-//! Each write's stamp is the registry's time in microseconds, or the previous stamp plus one if
-//! that is greater. So a stamp does not repeat after data loss, unless the clock is behind. The
-//! registry parses no text, and exclusivity depends on none of this.
+//! There are two kinds:
 //!
-//! The plan has a short *header*, a *body* for the next planner, and a part for each worker.
+//! - The load-balancing *plan* says which worker should own which partitions. It consists of a
+//!   short *header*, a *body* for the worker that computes the next plan, and a *part* for each
+//!   worker.
+//! - An operator's *command* takes a worker out of service, or puts it back.
+//!
+//! Each write is identified by a *stamp*: the registry's time in microseconds, or the previous
+//! stamp plus one if that is greater. So stamps do not repeat after data loss, unless the clock is
+//! behind.
+//!
+//! The registry stores the texts without parsing them. Exclusive ownership does not depend on any
+//! advice.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -13,21 +20,23 @@ use core::fmt;
 
 use crate::worker_id::WorkerId;
 
-/// What each renewal tells a worker about the plan and about commands.
+/// The state of the load-balancing plan and of operators' commands, which the registry sends to a
+/// worker with each renewal.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 #[non_exhaustive]
 pub struct Advice {
     /// The plan's header.
     pub plan: Stamped,
-    /// The stamp of the worker's part of the plan; 0 for none. The worker reads its part again when
-    /// this changes.
+    /// The stamp of the write that stored this worker's part of the plan, or 0 if it has no part.
+    /// When the stamp changes, the worker reads its part again.
     pub part: u64,
-    /// The latest command to the worker. An eviction deletes it, and so does a new era (epoch) of
-    /// the lease table.
+    /// The latest command to this worker. The registry deletes it when the worker is evicted, or
+    /// when the lease table starts a new [era](super::Era).
     pub command: Option<Command>,
 }
 
-/// A stored text. The default stands for none.
+/// A stored text, with a stamp that identifies the write. The default value means that nothing is
+/// stored.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Stamped {
     /// Identifies the write; 0 if nothing is stored.
@@ -36,8 +45,10 @@ pub struct Stamped {
     pub text: String,
 }
 
-/// An operator's command to one worker. Every renewal repeats it, so the worker obeys it only if
-/// the stamp is new.
+/// An operator's command to one worker.
+///
+/// The registry repeats the command in every renewal, so the worker obeys it only if the stamp is
+/// new.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Command {
     /// Identifies the command.
@@ -54,8 +65,9 @@ impl Command {
         if self.drain { stamp } else { -stamp }
     }
 
-    /// Reverses [`Self::to_signed`]. Returns `None` for 0, and for `i64::MIN`, which no command is
-    /// stored as.
+    /// Decodes the stored form that [`Self::to_signed`] returns.
+    ///
+    /// Returns `None` for 0 and `i64::MIN`, which do not represent a command.
     pub fn from_signed(stored: i64) -> Option<Self> {
         if stored == 0 || stored == i64::MIN {
             return None;
@@ -83,9 +95,11 @@ impl Proposal {
     /// The maximum length of the body and the parts together, in bytes.
     pub const MAX_LEN: usize = 2 << 20;
 
-    /// Creates a proposal that applies only while the plan's stamp is `expected`. It keeps the
-    /// parts of unlisted workers, and the body if that is `None`. If a worker is listed twice, its
-    /// last part counts.
+    /// Creates a proposal, which the registry applies only if the stored plan's stamp is still
+    /// `expected`.
+    ///
+    /// Workers that are not listed in `parts` keep their current parts. If a worker is listed
+    /// twice, the last entry is used. If `body` is `None`, the stored body is kept.
     ///
     /// # Errors
     /// If a limit is exceeded, or a text is not printable ASCII.
@@ -128,7 +142,7 @@ impl Proposal {
         self.body.as_deref()
     }
 
-    /// Returns the parts that change. A registry skips those of workers that are not in the lease
+    /// Returns the parts that change. The registry ignores a part if its worker is not in the lease
     /// table.
     pub fn parts(&self) -> &[(WorkerId, String)] {
         &self.parts

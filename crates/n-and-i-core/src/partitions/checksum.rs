@@ -2,13 +2,15 @@
 
 use core::fmt::{self, Write};
 
-/// An FNV-1a hash, which detects every change of a single byte. It protects the stored lease table
-/// against damage, and condenses the table's state into a `ViewVersion`.
+/// An FNV-1a hash, which detects any change of a single byte.
+///
+/// It is used to detect corruption of the stored lease table, and to compute a `ViewVersion` from
+/// the table's state.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Checksum(u64);
 
 impl Checksum {
-    /// The checksum of no text, which FNV calls the offset basis.
+    /// The checksum of the empty string, which FNV calls the offset basis.
     pub(super) const EMPTY: Self = Self(0xcbf2_9ce4_8422_2325);
     const FNV_PRIME: u64 = 0x0100_0000_01b3;
 

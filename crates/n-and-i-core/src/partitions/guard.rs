@@ -1,15 +1,21 @@
-//! The rules of a group's move to another registry or name, which `Registry::moved_from` follows.
+//! The state machines behind `Registry::moved_from`, which migrates a group to another registry or
+//! name.
 //!
-//! The new workers must own nothing while an old worker still can, although the old workers know
-//! nothing of the move. So each new worker keeps a stand-in, its guard, under the old name. The
-//! guards form a group with terms that no service uses, so the old registry admits either the
-//! guards or the old workers, never both. Each [`Guard`] holds a lease there, and the old workers
-//! are refused while it lasts. A worker renews that lease before each of its own requests, so it
-//! outlasts the lease that the request earns in the new registry. A [`Locator`] tells owner lookups
-//! which registry to believe.
+//! During such a *move*, the new workers must not own anything while an old worker still can. But
+//! the old workers know nothing about the move. So each new worker also holds a lease under the old
+//! name in the old registry. This lease is managed by the worker's [`Guard`].
 //!
-//! Wrap each request of the worker in a [`Check`], and perform [steps](Step) until one ends the
-//! check:
+//! The guards form a group of their own, with parameters that no real service uses. A registry
+//! refuses workers whose parameters differ from the group's, so the old registry admits either the
+//! guards or the old workers, never both. While a guard's lease lasts, the old workers are refused.
+//!
+//! A worker renews its guard's lease before each request to the new registry. The guard's lease
+//! therefore outlasts the lease that the worker gets from that request.
+//!
+//! A [`Locator`] decides which of the two registries answers owner lookups during the move.
+//!
+//! Wrap each of the worker's requests in a [`Check`], and perform the guard's [steps](Step) until
+//! one of them ends the check:
 //!
 //! ```
 //! use std::time::Duration;
@@ -80,9 +86,11 @@ pub(crate) use locator::shows_guards;
 pub use locator::{Location, Locator};
 pub use step::{Blocked, Progress, Step};
 
-/// The state machine that keeps one worker from owning anything while the old group can.
+/// A state machine that prevents a worker from owning anything while workers of the old group may
+/// still hold leases.
 ///
-/// It has no timer: the worker's requests drive it. The [module](self) shows the loop.
+/// The guard has no timer of its own, and is driven by the worker's requests. See the [module
+/// documentation](self) for an example.
 #[derive(Clone, Debug)]
 #[doc(alias("migration", "moved_from"))]
 pub struct Guard {
@@ -90,26 +98,27 @@ pub struct Guard {
     /// The guard's own lease in the old registry.
     membership: GuardMembership,
     stage: MoveStage,
-    /// Whether the new registry has refused the latest request, because a group with other terms
-    /// has the name there.
+    /// Whether the new registry refused the latest request, because a group with other terms is
+    /// using the name there.
     is_refused: bool,
-    /// Whether the waiting worker may keep all partitions that the new registry has assigned to it,
-    /// by that registry's latest answer. Otherwise the next request releases all of them. The
-    /// worker cannot pick just the surplus, because it is not told its partitions while the old
-    /// group runs.
+    /// Whether the new registry's latest answer lets the waiting worker keep all the partitions
+    /// that are assigned to it.
+    ///
+    /// If not, the next request releases all of them. The worker cannot release only the surplus,
+    /// because the guard hides the assignment from it while the old group runs.
     is_settled: bool,
     /// Whether the new registry's latest list of the worker's partitions was empty.
     is_unassigned: bool,
 }
 
-/// How far the move has come for this worker. It never goes back.
+/// The progress of the move for this worker. It never returns to an earlier stage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum MoveStage {
-    /// The caller has not yet said whether the old and the new place are the same.
+    /// The caller has not yet said whether the old and the new location are the same.
     New,
-    /// They are the same. The group needs no guard, and would be blocked by one.
+    /// Both locations are the same. The group needs no guard, and a guard would block it.
     SamePlace,
-    /// They differ, and the old registry has not answered the guard yet.
+    /// The locations differ, and the old registry has not answered the guard yet.
     Started,
     /// An old worker may still hold a lease.
     Waiting,
@@ -117,8 +126,10 @@ enum MoveStage {
     TakenOver,
 }
 
-/// One request of the worker on its way past the [`Guard`]. Drop the check if one of its steps
-/// fails or times out.
+/// Tracks one of the worker's requests while the [`Guard`] decides whether it may go to the new
+/// registry.
+///
+/// Drop the check if one of its steps fails or times out.
 #[derive(Clone, Debug)]
 pub struct Check {
     /// The worker's lease request, or `None` for a registration of the pairs protocol.
@@ -126,7 +137,7 @@ pub struct Check {
     state: CheckState,
     /// Whether the old registry's latest answer in this check rules out leases of old workers.
     verdict: Verdict,
-    /// The number of the latest request to the old registry, which its answer is matched with.
+    /// The number of the latest request to the old registry, used to match the answer to it.
     asked: u64,
     /// The guard's `is_settled` when the check began.
     was_settled: bool,
@@ -140,10 +151,10 @@ pub struct Check {
 enum CheckState {
     /// No step has been polled yet.
     New,
-    /// Waits to learn whether the old and the new place are the same.
+    /// Waits to learn whether the old and the new location are the same.
     Comparing,
-    /// Renews the guard in the old registry. `may_sleep` is false once the check has slept, which
-    /// it does at most once.
+    /// Renews the guard in the old registry. A check sleeps at most once, so `may_sleep` is false
+    /// after it has slept.
     Renewing { may_sleep: bool },
     /// Waits until an old group that has stopped renewing can be taken over.
     Sleeping { until: Instant },
@@ -175,15 +186,19 @@ impl Check {
 }
 
 impl Guard {
-    /// Creates the guard of a worker whose new group has these `terms`. They must be those of the
-    /// worker's machine, with 0 partitions for pairs. A lease request on other terms
-    /// [fails](Blocked::OtherTerms).
+    /// Creates the guard for one worker.
     ///
-    /// The guard joins the old registry as `worker`, an id that no earlier guard may have used.
-    /// With partitions, pass the worker's own id. **With pairs, pass a fresh random id**, because a
-    /// successor inherits its predecessor's id in a [hand-off](crate::Machine::handle_hand_off).
-    /// Each guard numbers its requests from the start, so the old registry would refuse them as
-    /// stale, and the successor could not work for as long as its predecessor had run.
+    /// `terms` are the parameters of the new group. They must equal those of the worker's machine,
+    /// with 0 partitions for pairs. A lease request with other terms [fails](Blocked::OtherTerms).
+    ///
+    /// `worker` is the id under which the guard joins the old registry. It must not have been used
+    /// by an earlier guard. With partitions, pass the worker's own id. **With pairs, pass a fresh
+    /// random id.**
+    ///
+    /// The worker's own id is unsuitable with pairs, because a successor inherits its predecessor's
+    /// id in a [hand-off](crate::Machine::handle_hand_off). Each guard numbers its requests from
+    /// the start, so the old registry would refuse the requests of the successor's guard as stale.
+    /// The successor would then be blocked for as long as its predecessor had been running.
     pub fn new(worker: WorkerId, terms: Terms, now: Instant) -> Self {
         Self {
             terms,
@@ -197,9 +212,10 @@ impl Guard {
 
     /// Returns the parameters of the guard group in the old registry, given those of the new group.
     pub const fn old_terms(terms: Terms) -> Terms {
-        // A single partition and an odd interval, such as 5.001 s, are terms that no service uses,
-        // so the guards and the old workers refuse each other. The extra millisecond also makes the
-        // guard's lease a little longer than the worker's.
+        // No real service uses a single partition with an unusual interval such as 5.001 s. So
+        // these terms differ from those of the old workers, and the registry never admits both at
+        // once. The extra millisecond also makes the guard's lease a little longer than the
+        // worker's.
         Terms { interval_millis: terms.interval_millis.saturating_add(1), partitions: 1 }
     }
 
@@ -213,8 +229,10 @@ impl Guard {
         matches!(self.stage, MoveStage::SamePlace | MoveStage::TakenOver)
     }
 
-    /// Handles the result of [`Step::Compare`]. In doubt pass `false`: a needless guard blocks the
-    /// group, but a missing one lets a task have two owners.
+    /// Handles the result of [`Step::Compare`].
+    ///
+    /// If in doubt, pass `false`. An unnecessary guard only blocks the group, whereas a missing
+    /// guard can let a task have two owners.
     pub const fn handle_comparison(&mut self, is_same_place: bool) {
         if matches!(self.stage, MoveStage::New) {
             self.stage = if is_same_place { MoveStage::SamePlace } else { MoveStage::Started };
@@ -252,7 +270,7 @@ impl Guard {
                     self.start_renewal(now, check, false);
                     None
                 }
-                // The caller has polled before the time. Leave the takeover to a later check.
+                // The caller polled before the sleep ended. Leave the takeover to a later check.
                 CheckState::Sleeping { .. } => self.decide(check),
                 CheckState::Decided => Some(self.conclude(check)),
             };
@@ -262,15 +280,18 @@ impl Guard {
         }
     }
 
-    /// Starts a check. Like the other states' functions, it returns `None` if it has only advanced
-    /// the check, and has no step for the caller.
+    /// Starts a check.
+    ///
+    /// Like the functions for the other states, this returns `None` if it has only advanced the
+    /// check's state and has no step for the caller.
     fn begin(&mut self, check: &mut Check) -> Option<Step> {
         if let Some(request) = &check.request {
             if request.terms.is_some_and(|terms| terms != self.terms) {
                 return Some(Step::Fail(Blocked::OtherTerms));
             }
-            // Clear `is_settled` until this request's answer sets it again. If that answer is lost,
-            // it may have demanded partitions back, so the next request must release all.
+            // Clear `is_settled` until the answer to this request sets it again. If that answer is
+            // lost, we cannot know whether it revoked partitions, so the next request must release
+            // all of them.
             let was_settled = mem::take(&mut self.is_settled);
             if self.steps_aside(request) {
                 let request = request.clone();
@@ -282,20 +303,21 @@ impl Guard {
         None
     }
 
-    /// Returns whether the worker lets its guard lapse, because it owns nothing and would only keep
-    /// others out.
+    /// Returns whether to stop renewing the guard, because the worker owns nothing and its guard
+    /// would only block other workers.
     fn steps_aside(&self, request: &Request) -> bool {
-        // The new registry runs a group with other terms. The guards of that group may have other
-        // terms too, and this guard would keep them out of the old registry.
+        // The new registry has refused this worker, because a group with other terms runs there.
+        // That group's guards may also have other terms than this guard, which would then keep them
+        // out of the old registry.
         let is_refused = self.is_refused && holds_nothing(request);
-        // Workers that are refused under the old name may be a rollback of the move. A drained
-        // worker is out of service and does no work, so its guard must not keep them out.
+        // If other workers are being refused under the old name, the move may be being rolled back.
+        // A drained worker does no work, so its guard must not block them.
         let is_drained = request.is_drained && request.says == Says::Leaves && self.is_unassigned;
         is_refused || (is_drained && self.membership.is_contested())
     }
 
-    /// Asks once whether the two places are the same, and starts the guard's renewal if they are
-    /// not.
+    /// Asks the caller, once per guard, whether the old and the new location are the same. If they
+    /// differ, starts renewing the guard.
     fn compare(&mut self, now: Instant, check: &mut Check) -> Option<Step> {
         match self.stage {
             MoveStage::New => return Some(Step::Compare),
@@ -320,8 +342,10 @@ impl Guard {
         check.state = CheckState::Renewing { may_sleep };
     }
 
-    /// Returns the guard's next request to the old registry. Once there is none, the check sleeps
-    /// if the old group can be taken over in a moment, and is otherwise decided.
+    /// Returns the guard's next request to the old registry.
+    ///
+    /// If there are no more requests, the check is decided. But if the old group can be taken over
+    /// in a moment, the check first sleeps until then.
     fn renew(&mut self, now: Instant, check: &mut Check, may_sleep: bool) -> Option<Step> {
         if let Some(request) = self.membership.poll_request(now) {
             check.asked = request.number;
@@ -334,8 +358,8 @@ impl Guard {
         self.decide(check)
     }
 
-    /// Makes the check's verdict final, and advances the move's stage by it. Returns a report if
-    /// the stage has changed.
+    /// Makes the check's verdict final, and updates the move's stage accordingly. Returns a report
+    /// if the stage has changed.
     fn decide(&mut self, check: &mut Check) -> Option<Step> {
         check.state = CheckState::Decided;
         match (self.stage, check.verdict) {
@@ -351,15 +375,17 @@ impl Guard {
         }
     }
 
-    /// Returns the step that ends the check. If no old worker can hold a lease, the worker's
-    /// request passes. Otherwise it fails, with one exception: before the takeover, the lease
-    /// request of a worker that holds nothing passes with its grants withheld.
+    /// Returns the step that ends the check.
+    ///
+    /// If no old worker can hold a lease, the worker's request goes to the new registry. Otherwise
+    /// the request fails, with one exception. If the worker has not taken over yet and holds no
+    /// partitions, its lease request is sent, but the grants in the answer are hidden from it.
     fn conclude(&self, check: &mut Check) -> Step {
         match (check.verdict, check.request.clone()) {
             (Verdict::Clear { .. }, None) => Step::Register,
             (Verdict::Clear { token }, Some(mut request)) => {
-                // Carry the old registry's fencing token over, so that the new registry's grants
-                // have greater ones than any old worker had.
+                // Pass the old registry's fencing token on to the new registry, so that its grants
+                // have greater tokens than any old worker had.
                 if holds_nothing(&request) {
                     request.token = request.token.max(token);
                 }
@@ -376,9 +402,10 @@ impl Guard {
         }
     }
 
-    /// Lets a request pass to the new registry, but withholds every grant from the worker. So a
-    /// waiting worker stays a member of the new group, and can start at once when the old group
-    /// ends.
+    /// Lets a request go to the new registry, but hides every grant in the answer from the worker.
+    ///
+    /// This keeps a waiting worker a member of the new group, so that it can start as soon as the
+    /// old group ends.
     fn ask_for_nothing(&self, check: &mut Check, mut request: Request) -> Step {
         check.withholds = true;
         waiting::rewrite(&mut request, self.terms, check.was_settled);
@@ -388,7 +415,7 @@ impl Guard {
 
 /// Returns whether the sender leases no partition: it holds no assignment, and claims none.
 fn holds_nothing(request: &Request) -> bool {
-    // The revision is the version of the sender's assignment, or 0 for none. After data loss, a
-    // claim asks for the partitions that are still leased.
+    // Revision 0 means that the sender holds no assignment. The exception is a claim after data
+    // loss, whose sender still leases the partitions that it claims.
     request.revision == 0 && request.says != Says::Claims
 }

@@ -14,12 +14,14 @@ pub struct Note {
 impl Note {
     /// The maximum length of the text, in bytes.
     pub const MAX_LEN: usize = 65_536;
-    /// The greatest sequence number. It is small enough for Redis's Lua script, which has only
-    /// floating-point numbers, to represent it exactly.
+    /// The greatest valid sequence number. It is small enough to be represented exactly in the
+    /// Redis script, where all numbers are floating-point.
     pub const MAX_NUMBER: u64 = 999_999_999_999_999;
 
-    /// Creates a note. It replaces only notes with a lower `number`, so a delayed duplicate is
-    /// harmless.
+    /// Creates a note with the sequence number `number`.
+    ///
+    /// The registry only replaces a stored note with one that has a greater number, so a delayed
+    /// duplicate is harmless.
     ///
     /// # Errors
     /// If the number is 0 or too great, or if the text is too long or contains a control character.

@@ -1,17 +1,18 @@
 //! How often to ask the registry while partitions move (rule 16 in `rules/partitions.md`).
 //!
-//! The registry cannot notify anyone. So a service's request for a moving partition waits until the
-//! next owner has polled for the grant, and until the request's receiver has refreshed its cached
-//! owners. Both poll *eagerly*, that is, faster than usual, during a change of owners. This module
-//! keeps that from overloading the registry.
+//! The registry cannot push notifications. So when a service receives a request for a partition
+//! that is moving, the request has to wait for two polls: the next owner must poll for its grant,
+//! and the process that received the request must refresh its cached owners. To shorten the wait,
+//! both poll *eagerly*, that is, faster than usual, while owners change. This module limits that
+//! rate, so that the registry is not overloaded.
 
 use core::time::Duration;
 
-/// What each worker of the group adds to the pause. So eager polling takes the whole group to at
-/// most a thousand polls a second.
+/// The pause is at least this long for each worker in the group. This limits the whole group to a
+/// thousand eager polls a second.
 const PAUSE_PER_WORKER: Duration = Duration::from_millis(1);
 
-/// What the pause between two eager polls depends on.
+/// The inputs for computing the pause between two eager polls.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pace {
     /// The group's interval. A worker renews its lease four times in each.
@@ -33,10 +34,10 @@ impl Pace {
         // polls are queueing up in front of renewals. With a pause of four round trips, a poller
         // has a request in flight for only a fifth of the time.
         let for_registry = self.round_trips.shorter().saturating_mul(4);
-        // Every owner has learned of a change and revoked its partitions within a quarter of an
-        // interval. A wait of more than twice that has another cause, such as a long job, and may
-        // last. The pause is then an eighth of the excess, so that it adds little to what requests
-        // wait anyway.
+        // Within a quarter of an interval, every owner has learned of a change and revoked its
+        // partitions. If we have waited more than twice that, there is another cause, such as a
+        // long job, and the wait may go on. So back off to an eighth of the time waited beyond that
+        // point, which adds little to the delay that requests already have.
         let backoff = self.waited.saturating_sub(self.interval / 2) / 8;
         shortest.max(for_group).max(for_registry).max(backoff).min(usual)
     }
@@ -55,9 +56,11 @@ impl RoundTrips {
         self.latest = round_trip;
     }
 
-    /// Returns the shorter round trip, as a measure of how busy the registry is. A busy registry
-    /// delays every answer. A single slow answer is more likely a stall of this process, which is
-    /// busiest just when partitions move, and should not prolong the wait.
+    /// Returns the shorter of the two round trips, as a measure of how busy the registry is.
+    ///
+    /// A busy registry delays every answer. A single slow answer more likely means that this
+    /// process stalled, because it is busiest just when partitions move. That should not lengthen
+    /// the pause.
     pub(crate) fn shorter(self) -> Duration {
         self.latest.min(self.previous)
     }

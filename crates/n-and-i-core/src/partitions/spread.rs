@@ -1,21 +1,26 @@
 //! Chooses which partitions move, so that each worker's partitions stay evenly spaced (rule 8 in
 //! `rules/partitions.md`).
 //!
-//! Task `id` is in partition `id % count`. While a database table has only a few consecutive ids, a
-//! worker with a contiguous run of partitions would get all of them, and the others none. So the
-//! registry grants, and a worker gives up, every k-th of the candidates.
+//! Task `id` is in partition `id % count`. Suppose that the tasks are rows of a database table,
+//! which so far has only a few consecutive ids. If workers owned contiguous ranges of partitions,
+//! one worker would get all the tasks, and the others none. So the registry grants every k-th of
+//! the candidate partitions, and a worker gives partitions up in the same way.
 
 use alloc::vec::Vec;
 
 use super::set::PartitionSet;
 
-/// The greatest partition count at which partitions are spread. Larger groups get contiguous runs,
-/// because Redis blocks while its script parses a set, and a scattered set has many ranges to
-/// parse.
+/// The greatest partition count at which partitions are spread evenly.
+///
+/// Groups with more partitions get contiguous ranges, because Redis blocks while its script parses
+/// a set, and a scattered set has many ranges to parse.
 pub(crate) const MAX_SPREAD_PARTITIONS: u32 = 4_096;
 
-/// Returns up to `count` evenly spaced `candidates`, for a worker that owns `owned` to take or to
-/// give up. `owned` only shifts the pattern, so that different workers pick differently.
+/// Picks up to `count` evenly spaced partitions from `candidates`, for a worker to take or to give
+/// up.
+///
+/// `owned` is the set that the worker owns. It is only used as an offset, so that different workers
+/// pick differently.
 pub(super) fn pick(candidates: &PartitionSet, count: u32, owned: &PartitionSet) -> PartitionSet {
     if count == 0 {
         return PartitionSet::new();
@@ -37,9 +42,9 @@ pub(crate) fn positions(
     offset: usize,
 ) -> impl DoubleEndedIterator<Item = usize> {
     let count = count.min(len);
-    // Position `step` is `step * len / count + offset`, with the offset reduced to less than one
-    // gap of `len / count`, so that the last position stays below `len`. Dividing last keeps the
-    // gaps within one of each other.
+    // This computes `step * len / count + offset`. The offset is reduced to less than one gap
+    // (`len / count`), so that the last position stays below `len`. The division comes last, so
+    // that the gaps differ by at most one.
     (0..count).map(move |step| (step * len + offset * count % len) / count)
 }
 

@@ -12,7 +12,8 @@ pub struct Terms {
     /// The interval `T` in milliseconds, from which all timing derives. A lease lasts two
     /// intervals.
     pub interval_millis: u32,
-    /// How many partitions there are, at most 65,536; 0 if the group shares by pairs.
+    /// The number of partitions, at most 65,536. This is 0 if the group uses pairs instead of
+    /// partitions.
     pub partitions: u32,
 }
 

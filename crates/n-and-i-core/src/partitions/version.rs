@@ -4,10 +4,12 @@ use core::fmt::{self, Write};
 
 use super::checksum::Checksum;
 
-/// A digest that changes when a partition's owner or the group's size changes, or a worker
-/// [publishes](super::ViewRequest::Publish) a note, such as its address.
+/// The version of a group's [`View`](super::View).
 ///
-/// It is constant in a stable group, and does not repeat after data loss. Versions have no order.
+/// The version changes when a partition's owner or the group's size changes, or when a worker
+/// [publishes](super::ViewRequest::Publish) a note, such as its address. It stays the same in a
+/// stable group, and does not repeat after data loss. It is a digest, so versions cannot be
+/// ordered.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct ViewVersion(Checksum);
 
@@ -15,14 +17,16 @@ impl ViewVersion {
     /// Returns the version that the PostgreSQL adapter puts into renewals if the database's schema
     /// is too old to offer views, load balancing or operators' commands.
     ///
-    /// No view has this version. So a worker that needs a view keeps asking for it. Its requests
-    /// fail, which shows the operator the problem, and succeed as soon as the schema is upgraded.
+    /// No real view has this version, so a worker that needs a view keeps requesting one. Those
+    /// requests fail, which makes the problem visible to the operator. They succeed as soon as the
+    /// schema is upgraded.
     #[doc(hidden)]
     pub fn outdated_schema() -> Self {
         Self::of("outdated schema")
     }
 
-    /// Returns the digest of a registry's description of its state.
+    /// Computes a version by hashing `state`, a text in which the registry describes its current
+    /// state.
     pub fn of(state: impl fmt::Display) -> Self {
         let mut sum = Checksum::EMPTY;
         // Writing to a checksum cannot fail.

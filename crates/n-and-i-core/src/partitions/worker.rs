@@ -61,18 +61,19 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! Exclusivity rests on four things that the worker cannot check:
+//! Exclusive ownership depends on four requirements that the worker cannot check for you:
 //!
-//! - **Work stops by its hold.** An expired lease emits no [`Output::Revoke`]. Long-lived work
-//!   stops once [`Worker::is_live`] is false, and all work asks [`Worker::may_finish`] before a
-//!   side effect.
-//! - **One monotonic clock.** Every `now` comes from the same clock and origin, read right before
-//!   the call. The clock must count during a system suspend, like `n_and_i::boot_time`. Never use
-//!   the wall clock.
-//! - **A new random id for each `Worker`.** Two workers with one id own the same partitions.
-//!   [`WorkerId`](crate::WorkerId) says how to get one.
-//! - **Each answer belongs to its request.** Close a connection that has timed out, or its late
-//!   reply passes for the next one. Pass no reply of an earlier `Worker` to a new one.
+//! - **Check each hold before you rely on it.** The worker does not emit [`Output::Revoke`] when
+//!   its lease expires. So long-lived work must stop once [`Worker::is_live`] returns false, and
+//!   all work must call [`Worker::may_finish`] before a side effect.
+//! - **Use one monotonic clock.** Every `now` must come from the same clock with the same origin,
+//!   and be read right before the call. The clock must keep counting while the system is suspended,
+//!   as `n_and_i::boot_time` does. Never use the wall clock.
+//! - **Give each `Worker` a new random id.** Two workers with the same id would own the same
+//!   partitions. See [`WorkerId`](crate::WorkerId) for how to generate one.
+//! - **Match each answer to its request.** Close a connection after a request on it has timed out,
+//!   or the late reply could be mistaken for the reply to the next request. Never pass a reply that
+//!   was meant for an earlier `Worker` to a new one.
 
 pub use crate::worker::{
     Assignment, Diagnostic, DrainError, DrainStep, DrainWindow, FailedWork, Hold, Impact,

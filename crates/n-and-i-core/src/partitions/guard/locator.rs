@@ -1,7 +1,7 @@
 //! Decides which registry answers owner lookups during a move.
 //!
-//! A lookup reads the view. Under the old name, that may list the old workers or the new workers'
-//! guards.
+//! A lookup reads the view. In the old registry, the view may list either the old workers or the
+//! guards of the new workers.
 
 use crate::partitions::{Terms, View, ViewReply, ViewVersion};
 
@@ -14,16 +14,18 @@ pub enum Location {
     New,
 }
 
-/// The state machine that finds the real owners during a move.
+/// A state machine that decides which registry lists the real owners during a move.
 ///
-/// The new registry assigns partitions to the new workers while they still wait for the old group
-/// to end. So its view is wrong until they take over. Send each request of a lookup to the old
-/// registry first, and pass the reply to [`locate`](Self::locate). All other view requests, such as
-/// those of load balancing, always use the new registry.
+/// The new registry already assigns partitions to the new workers while they wait for the old group
+/// to end. Until they take over, its view therefore names the wrong owners.
+///
+/// Send each view request for an owner lookup to the old registry first, and pass the reply to
+/// [`locate`](Self::locate). Send all other view requests, such as those for load balancing,
+/// directly to the new registry.
 #[derive(Clone, Debug, Default)]
 pub struct Locator {
-    /// The version of the old registry's latest view, and who that view listed. While the version
-    /// is unchanged, the view need not be read again.
+    /// The version of the latest view from the old registry, and who was using the name in that
+    /// view. While the version is unchanged, the view need not be read again.
     latest: Option<(ViewVersion, Occupant)>,
 }
 
@@ -39,12 +41,12 @@ enum Occupant {
 }
 
 impl Locator {
-    /// Returns whose reply the lookup gets. `reply` is the old registry's, or `None` if the request
-    /// has failed.
+    /// Returns which registry's reply the lookup should use.
     ///
-    /// `terms` are those of the new group. `is_waiting` says whether the reader is a worker that
-    /// [may not own](super::Guard::may_own) anything yet. It is false for a gateway, which only
-    /// looks owners up.
+    /// - `terms` are the parameters of the new group.
+    /// - `reply` is the old registry's reply, or `None` if that request failed.
+    /// - `is_waiting` says whether the reader is a worker that [may not own](super::Guard::may_own)
+    ///   anything yet. Pass `false` for a gateway, that is, a process that only looks up owners.
     pub fn locate(
         &mut self,
         terms: Terms,
@@ -59,30 +61,35 @@ impl Locator {
             }
             Some(ViewReply::Version(version)) => match self.latest {
                 Some((known, occupant)) if known == *version => occupant,
-                // Only the view shows who has the name now. Pass on the old registry's version,
-                // which is new to the reader and so makes it ask for the view.
+                // The version has changed, and only the full view can show who uses the name now.
+                // Give the reader the old registry's version. The reader does not know that
+                // version, so it will ask for the view.
                 _ => return Location::Old,
             },
-            // The registry knows the reader's era, so the reader's owners are from there. If that
-            // group has ended, the reader sees it in the changes, and asks for the whole view.
+            // The old registry replies with changes only if it recognises the reader's era, so the
+            // reader's cached owners came from there. If the old group has ended, the reader will
+            // see that in the changes, and ask for the whole view.
             Some(ViewReply::Changes { .. }) => return Location::Old,
             _ => Occupant::Nobody,
         };
         match occupant {
             Occupant::OldGroup => Location::Old,
-            // The old group may still run, but share by pairs or be unreachable. The old registry's
-            // reply then names no owner, which is better than the new registry's wrong one.
+            // The old group may still be running, even though we see nobody: it may use pairs, or
+            // its registry may be unreachable. The old registry's reply then names no owner, which
+            // is better than the wrong owner that the new registry would name.
             Occupant::Nobody if is_waiting => Location::Old,
-            // With guards, a reader that still waits believes the new registry too, because other
-            // new workers may have taken over already. If none has, as after data loss, the named
-            // worker checks its own lease and serves nothing.
+            // If guards hold the old name, use the new registry even if this reader is still
+            // waiting, because other new workers may already have taken over. If none has, for
+            // example after data loss, no harm is done: the worker that the lookup names checks its
+            // own lease, and serves nothing.
             Occupant::Guards | Occupant::Nobody => Location::New,
         }
     }
 }
 
 impl Occupant {
-    /// Returns who a view of the old registry lists. `terms` are those of the new group.
+    /// Returns who uses the name, according to a view of the old registry. `terms` are those of the
+    /// new group.
     fn of(view: &View, terms: Terms) -> Self {
         if view.has_expired() || view.workers.is_empty() {
             Self::Nobody
@@ -94,16 +101,18 @@ impl Occupant {
     }
 }
 
-/// Returns whether a view lists guards instead of owners, for a reader that is configured with this
-/// interval.
+/// Returns whether a view lists guards instead of real owners. `own_interval_millis` is the
+/// interval that the reader is configured with.
 ///
 /// The store does not mark guards, so they are recognized by their parameters: one partition, and
 /// an interval 1 ms longer than the new group's.
 ///
-/// A move may change the interval, so the reader's need not be the new group's. Services are
-/// assumed to use round intervals. So a group with one partition also counts as guards if its
-/// interval is neither a multiple of 10 ms nor the reader's own. The exception is a group in which
-/// a worker has published a note (such as its address), which guards never do.
+/// The reader may not know the new group's interval, because a move can change it. We assume that
+/// real services use round intervals. So a group with one partition also counts as guards if both
+/// of these hold:
+///
+/// - Its interval is neither a multiple of 10 ms nor the reader's own.
+/// - None of its workers has published a note, such as an address. Guards never publish notes.
 pub(crate) fn shows_guards(view: &View, own_interval_millis: u32) -> bool {
     let interval = view.terms.interval_millis;
     let is_unusual = interval != own_interval_millis && !interval.is_multiple_of(10);

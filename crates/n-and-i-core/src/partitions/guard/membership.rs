@@ -1,21 +1,22 @@
-//! One worker's membership in the old registry.
+//! The lease that one worker's guard holds in the old registry.
 //!
-//! The guards and the old workers refuse each other, so a guard with a lease proves that no old
-//! worker has one. The exception is data loss, after which the registry admits a guard without
-//! knowing of the old leases. The guard then waits them out on its own clock.
+//! The registry never admits guards and old workers at the same time, so if a guard has a lease, no
+//! old worker has one. The exception is data loss, after which the registry admits a guard without
+//! knowing about the old leases. The guard then waits, on its own clock, until those leases must
+//! have expired.
 
 use core::time::Duration;
 
 use crate::partitions::{Answer, Era, Machine, Output, Renewed, Request, Terms};
 use crate::{Instant, WorkerId};
 
-/// What the latest reply of the old registry allows.
+/// Whether the old registry's latest reply rules out leases of old workers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Verdict {
     /// An old worker may hold a lease.
     Wait,
-    /// No old worker holds a lease, or gets one during the guard's own lease of two intervals. None
-    /// had a greater fencing token than this.
+    /// No old worker holds a lease, and none can get one during the guard's own lease of two
+    /// intervals. No old worker had a fencing token greater than `token`.
     Clear { token: i64 },
 }
 
@@ -26,17 +27,18 @@ pub(super) struct GuardMembership {
     /// When the latest request was sent.
     sent: Instant,
     /// The longest interval of any group that was seen under the old name, in milliseconds. The old
-    /// workers' leases last two of those at most.
+    /// workers' leases last at most twice this long.
     longest_interval: u32,
-    /// The current lifetime (era) of the guards' table, and when this guard learned of it. Data
-    /// loss starts a new one. `None` before the guard is first told of one, and after a refusal.
+    /// The current era of the guards' table, and when this guard learned of it. This is `None`
+    /// until the registry announces an era, and again after it has refused the guard.
     era: Option<(Era, Instant)>,
-    /// Until when the latest `Clear` keeps old workers out.
+    /// The time until which the old workers are kept out, according to the latest `Clear` verdict.
     clear_until: Instant,
     /// The greatest fencing token that the old registry has granted to this guard.
     token: i64,
-    /// Whether the latest answer showed workers with other parameters under the old name: either
-    /// they have refused the guard, or the guards keep them out.
+    /// Whether the latest answer showed workers with other parameters under the old name. Either
+    /// those workers hold the name and this guard was refused, or the guards hold it and those
+    /// workers are refused.
     is_contested: bool,
 }
 
@@ -62,8 +64,10 @@ impl GuardMembership {
         self.machine.handle_hurry(now);
     }
 
-    /// Returns the next request of this renewal, which takes several if the guard must first learn
-    /// the era. The machine's other outputs are of no use to a guard, and are dropped.
+    /// Returns the next request of the current renewal. A renewal takes several requests if the
+    /// guard must first learn the era.
+    ///
+    /// The machine's other outputs are dropped, because a guard does not need them.
     pub(super) fn poll_request(&mut self, now: Instant) -> Option<Request> {
         loop {
             if let Output::Ask(request) = self.machine.poll_output()? {
@@ -73,11 +77,12 @@ impl GuardMembership {
         }
     }
 
-    /// Handles the old registry's answer to request `number`, and returns what it allows.
+    /// Handles the old registry's answer to request `number`, and returns whether it rules out
+    /// leases of old workers.
     pub(super) fn handle_answer(&mut self, now: Instant, number: u64, answer: &Answer) -> Verdict {
         self.machine.handle_answer(now, number, answer.clone());
-        // The guards' group has one partition, on which nobody works. If it is revoked, there is
-        // nothing to drain.
+        // The guards' group has one partition, on which nobody works. So if that partition is
+        // revoked, it can be released at once.
         self.machine.handle_finished(now);
         self.is_contested = matches!(
             answer,
@@ -98,20 +103,21 @@ impl GuardMembership {
         Verdict::Wait
     }
 
-    /// Returns when to ask again, if an old group that has stopped renewing can be taken over
+    /// Returns when to ask again, if the old group has stopped renewing and can be taken over
     /// within a sixteenth of an interval.
     ///
-    /// The worker's next request may come too late for that: with pairs, it renews its guard only
-    /// once per interval. If the old group's data has expired by then, that looks like data loss,
-    /// and the guard must wait two more intervals.
+    /// Waiting for the worker's next request could take too long, because a worker with pairs
+    /// renews its guard only once per interval. If the old group's data has expired by then, the
+    /// guard cannot tell that from data loss, and must wait two more intervals.
     pub(super) fn imminent_takeover(&self, now: Instant) -> Option<Instant> {
-        // A guard that knows an era has not been refused since, so there is nobody to take over
-        // from.
+        // A refusal clears `era`. If it is set, the guard was not refused, so there is no old group
+        // to take over from.
         if self.era.is_some() {
             return None;
         }
         let soon = Duration::from_millis(self.machine.terms().interval_millis.into()) / 16;
-        // A refused machine schedules a request for when the old group's leases will have expired.
+        // After a refusal, the machine schedules a request for the time when the old group's leases
+        // will have expired.
         self.machine.poll_timeout().filter(|&deadline| deadline < now.saturating_add(soon))
     }
 
@@ -120,13 +126,13 @@ impl GuardMembership {
         if let Some(granted) = &renewed.has {
             self.token = self.token.max(granted.token);
         }
-        // Revision 0 in a renewal means that another guard has withheld the assignment: the old
-        // registry is itself the target of an earlier move, and still waits for that to finish.
-        // Such a renewal does not prove that no old worker has a lease.
+        // Revision 0 in a renewal means that another guard has withheld the assignment. That
+        // happens if the old registry is itself the target of an earlier move, which has not
+        // finished yet. Such a renewal does not prove that no old worker has a lease.
         let is_member = renewed.revision != 0 && now < self.machine.leased_until();
-        // A registry that recovers from data loss (`is_filling`) does not know of the old workers'
-        // leases. Even so, none is left if this guard has kept them out without a gap, or has
-        // waited for a whole lease since the loss.
+        // While the registry recovers from data loss (`is_filling`), it does not know about the old
+        // workers' leases. They have still certainly expired in two cases: this guard has kept the
+        // old workers out without interruption, or it has waited for a whole lease since the loss.
         let have_old_leases_expired =
             !renewed.is_filling || now < self.clear_until || self.has_outwaited_old_leases();
         if !(is_member && have_old_leases_expired) {
@@ -136,8 +142,8 @@ impl GuardMembership {
         Verdict::Clear { token: self.token }
     }
 
-    /// Returns whether every lease from before this era has expired, on clocks that differ by up to
-    /// 1 part in 64.
+    /// Returns whether every lease from before this era has expired, allowing for clock drift of 1
+    /// part in 64.
     fn has_outwaited_old_leases(&self) -> bool {
         let lease = 2 * Duration::from_millis(self.longest_interval.into());
         self.era.is_some_and(|(_, since)| self.sent >= since.saturating_add(lease + lease / 64))

@@ -10,15 +10,17 @@ use crate::time::Instant;
 /// The enum is exhaustive, because a caller that skipped a step could never finish a check.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// Find out whether the old and the new place are one name in one store, and call
-    /// [`Guard::handle_comparison`](super::Guard::handle_comparison).
+    /// Find out whether the move's source and destination are the same name in the same store, and
+    /// pass the result to [`Guard::handle_comparison`](super::Guard::handle_comparison).
     Compare,
     /// Send this request to the old registry, under the old name, and call
     /// [`Guard::handle_old_answer`](super::Guard::handle_old_answer).
     AskOld(Request),
-    /// Wait for at most a sixteenth of an interval, until an old group that has stopped renewing
-    /// can be taken over. Then poll the next step. Polling sooner is safe, and leaves the takeover
-    /// to a later check.
+    /// Sleep until this instant, and then poll the next step.
+    ///
+    /// The old group has stopped renewing, and can be taken over at this instant, which is at most
+    /// a sixteenth of an interval away. It is safe to poll sooner, but the takeover is then left to
+    /// a later check.
     SleepUntil(Instant),
     /// An event to log or ignore.
     Report(Progress),
@@ -28,7 +30,7 @@ pub enum Step {
     /// Send the worker's request, a registration of the pairs protocol, to the new registry
     /// unchanged.
     Register,
-    /// Fail the worker's request as not executed.
+    /// Fail the worker's request, and report that it was not executed.
     Fail(Blocked),
 }
 
@@ -48,12 +50,14 @@ pub enum Progress {
 pub enum Blocked {
     /// The old group has not ended yet. Retry with backoff.
     OldGroupRuns,
-    /// The worker has already taken over or holds partitions, but the guard no longer rules out a
-    /// lease of an old worker. Retry with backoff.
+    /// The worker has already taken over or holds partitions, but the guard can no longer rule out
+    /// that an old worker holds a lease. Retry with backoff.
     OldGroupIsBack,
-    /// The guard was created with other terms (interval and partition count) than the worker's
-    /// machine. The length of its lease derives from that interval, so it might end before the
-    /// worker's lease does, and let old workers in too soon.
+    /// The guard and the worker's machine were created with different terms (interval and partition
+    /// count).
+    ///
+    /// The guard derives the length of its lease from its own terms. So its lease might end before
+    /// the worker's does, and let old workers in too soon.
     OtherTerms,
 }
 

@@ -1,7 +1,8 @@
 //! What the worker knows of the registry's current era.
 //!
-//! A registry that has lost writes may not notice by itself. So each request repeats what the
-//! worker last heard, and if the worker is ahead of the table, the registry starts a new era.
+//! A registry may not notice by itself that it has lost writes. So each request echoes the state
+//! that the worker last received. If that state is newer than the table's, the registry starts a
+//! new era.
 
 use crate::partitions::messages::{Era, Renewed, Request};
 
@@ -27,8 +28,8 @@ impl KnownEra {
         self.id
     }
 
-    /// Returns whether the registry detects its own data loss. If not, a renewal or a grant counts
-    /// only once a later answer shows that it has survived.
+    /// Returns whether the registry can detect its own data loss. If it cannot, a renewal or a
+    /// grant takes effect only once a later answer shows that the write was not lost.
     pub(super) const fn detects_data_loss(&self) -> bool {
         self.detects_data_loss
     }
@@ -38,8 +39,8 @@ impl KnownEra {
         self.latest_renewal.is_some()
     }
 
-    /// Starts over in a new era, in which the revision and the answer numbers of the previous one
-    /// mean nothing.
+    /// Enters a new era. This resets the revision and the answer number, which are only meaningful
+    /// within one era.
     pub(super) const fn enter(&mut self, id: Era, detects_data_loss: bool) {
         *self = Self { id: Some(id), detects_data_loss, ..Self::new() };
     }
@@ -58,33 +59,35 @@ impl KnownEra {
     /// Records a renewal. `sent_revision` is the revision that its request named.
     pub(super) fn record_renewal(&mut self, renewed: &Renewed, sent_revision: u64) {
         self.latest_renewal = from_wire(renewed.number);
-        // An answer without an assignment means "unchanged since `sent_revision`". If the lease
+        // An answer without an assignment means "unchanged since `sent_revision`". But if the lease
         // expired while the request was in flight, the worker has dropped that assignment and
-        // forgotten its revision. Adopting the revision now would keep the registry from ever
-        // sending the assignment again.
+        // forgotten its revision. It must not adopt the revision in that case, or the registry
+        // would consider it up to date and never send the assignment again.
         if renewed.has.is_some() || self.revision == from_wire(sent_revision) {
             self.revision = from_wire(renewed.revision);
         }
     }
 
-    /// Fills in the era and the revision, and the fencing token if the registry may have lost it. A
-    /// registry that cannot detect data loss also gets the latest renewal, so that it notices if
-    /// its table lacks that.
+    /// Fills in the request's era and revision, and also the fencing token if the registry may have
+    /// lost it.
+    ///
+    /// If the registry cannot detect data loss by itself, this adds the number of the latest
+    /// renewal, so that the registry can check whether its table still has that renewal.
     pub(super) fn write_to(&self, request: &mut Request, token: i64) {
         request.era = self.id;
         request.revision = self.revision.unwrap_or(0);
         if !self.detects_data_loss {
             request.latest = self.latest_renewal.unwrap_or(0);
         }
-        // Without a revision, the era may be new, and its table may not know the latest token. A
-        // registry that cannot detect data loss may have lost the token at any time.
+        // If the worker has no revision, the era may be new, and its table may not know the latest
+        // token. And a registry that cannot detect data loss may have lost the token at any time.
         if self.revision.is_none() || !self.detects_data_loss {
             request.token = token;
         }
     }
 }
 
-/// Decodes a number of a message, where 0 means none.
+/// Decodes an optional number from a message, in which 0 stands for `None`.
 fn from_wire(number: u64) -> Option<u64> {
     if number == 0 { None } else { Some(number) }
 }

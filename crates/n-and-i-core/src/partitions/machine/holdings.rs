@@ -1,13 +1,14 @@
 //! The worker's partitions, from grant to release.
 //!
-//! The registry knows only which partitions are assigned to the worker. The worker must tell more
-//! apart, because it may not use every assigned partition: a grant may not be safe yet, or the
-//! partition may be on its way out. An answer can still list a partition that the worker has
-//! drained, and must not put it back to work. So the worker keeps one set for each stage.
+//! The registry only knows which partitions are assigned to the worker. The worker needs more
+//! detail, because it may not use every assigned partition: a grant may not be safe to use yet, or
+//! the partition may have been revoked. For example, an answer can still list a partition that the
+//! worker has already drained, and work on it must not start again. So the worker keeps one set of
+//! partitions for each stage.
 //!
-//! Some registries cannot detect that a failover has lost their latest writes. Their grants are
-//! *unconfirmed* until a later answer shows that they have survived. All other grants are active at
-//! once.
+//! Some registries cannot detect that a failover has lost their latest writes. A grant from such a
+//! registry is *unconfirmed* until a later answer shows that it was not lost. Grants from other
+//! registries are active at once.
 
 use alloc::collections::VecDeque;
 use core::mem;
@@ -22,7 +23,8 @@ use crate::time::Instant;
 /// and `released`.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Holdings {
-    /// Grants that may yet be rolled back unnoticed, with their arrival times, oldest first.
+    /// Grants that a failover could still undo without anyone noticing, with their arrival times,
+    /// oldest first.
     unconfirmed: VecDeque<(Instant, PartitionSet)>,
     /// The consumer may start tasks on these until shortly before the lease expires.
     active: PartitionSet,
@@ -31,7 +33,8 @@ pub(super) struct Holdings {
     draining: PartitionSet,
     /// Drained. Every request lists these until the registry acknowledges the release.
     released: PartitionSet,
-    /// Active when the lease expired. The worker asks to get these back (rule 6).
+    /// The partitions that were active when the lease expired. The worker asks to get them back
+    /// (rule 6).
     previous: PartitionSet,
     /// The fencing token of the latest grant, or 0 before the first.
     token: i64,
@@ -84,14 +87,16 @@ impl Holdings {
         !self.released.is_empty()
     }
 
-    /// Returns whether a departing worker has nothing left to drain or release. Such a worker has
-    /// no unconfirmed grants: it released them when it began to depart, and declines new ones.
+    /// Returns whether a departing worker has nothing left to drain or release.
+    ///
+    /// There is no need to check for unconfirmed grants. The worker released them when it began to
+    /// depart, and it declines new ones.
     pub(super) fn is_handed_over(&self) -> bool {
         !self.is_in_use() && !self.has_pending_release()
     }
 
-    /// Adopts an assignment. New partitions await confirmation unless the registry detects data
-    /// loss.
+    /// Adopts an assignment. If the registry can detect data loss, new partitions become active at
+    /// once. Otherwise they wait for confirmation.
     pub(super) fn accept(&mut self, now: Instant, granted: &Granted, detects_data_loss: bool) {
         let usable = self.reconcile(&granted.partitions);
         self.token = granted.token;
@@ -109,15 +114,17 @@ impl Holdings {
             self.unconfirmed.push_back((now, new));
             self.unconfirmed.retain(|(_, grant)| !grant.is_empty());
         }
-        // The registry has had its chance to grant the previous partitions, so stop asking for
-        // them.
+        // This assignment was the registry's chance to give the previous partitions back, so stop
+        // asking for them.
         if !granted.partitions.is_empty() {
             self.previous = PartitionSet::new();
         }
     }
 
-    /// Replaces `accept` for a departing worker, which takes no more partitions. Releases the new
-    /// ones of the assignment without a drain, since the consumer never saw them.
+    /// Handles an assignment for a departing worker, in place of `accept`.
+    ///
+    /// Such a worker takes no more partitions, so this releases any new ones. They need no drain,
+    /// because the consumer never saw them.
     pub(super) fn decline(&mut self, granted: &Granted) {
         let usable = self.reconcile(&granted.partitions);
         // A departing worker keeps working for a moment after it has announced its departure. So
@@ -127,16 +134,19 @@ impl Holdings {
         self.released = self.released.union(&usable.difference(&self.active));
     }
 
-    /// Releases the new partitions of an assignment that are outside `planned`, which is what load
-    /// balancing wants the worker to own. Call it before `accept`, which then skips them.
+    /// Releases the newly assigned partitions that are not in `planned`, the worker's part of the
+    /// load-balancing plan.
+    ///
+    /// Call this before `accept`, so that `accept` skips the released partitions.
     pub(super) fn decline_unplanned(&mut self, granted: &Granted, planned: &PartitionSet) {
         let unused = self.reconcile(&granted.partitions).difference(&self.active);
         self.released = self.released.union(&unused.difference(planned));
     }
 
-    /// Releases as many new partitions of an assignment as exceed the worker's limit `max`, and
-    /// returns whether there were any. Call it before `accept`, which then skips them. `total` is
-    /// the group's partition count.
+    /// Releases newly assigned partitions that would take the worker over its limit of `max`, and
+    /// returns whether there were any. `total` is the group's partition count.
+    ///
+    /// Call this before `accept`, so that `accept` skips the released partitions.
     pub(super) fn decline_excess(&mut self, granted: &Granted, max: u32, total: u32) -> bool {
         let usable = self.reconcile(&granted.partitions);
         let new = self.missing(&usable);
@@ -158,9 +168,10 @@ impl Holdings {
         assigned.difference(&self.draining).difference(&self.released)
     }
 
-    /// Activates the grants that an answer confirms: those that arrived at least `delay` before its
-    /// request was sent at `sent_at`. A failover can lose only writes that are more recent than
-    /// `delay`.
+    /// Activates the grants that are confirmed by the answer to a request sent at `sent_at`.
+    ///
+    /// A grant is confirmed if it arrived at least `delay` before `sent_at`, because a failover can
+    /// only lose writes that are more recent than `delay`.
     pub(super) fn confirm(&mut self, sent_at: Instant, delay: Duration) {
         while let Some((arrived_at, grant)) = self.unconfirmed.front()
             && sent_at >= arrived_at.saturating_add(delay)
@@ -170,10 +181,13 @@ impl Holdings {
         }
     }
 
-    /// Revokes active partitions until `total` are draining or released. The registry repeats its
-    /// demand until it has the release, so those already on their way out count. Spares the
-    /// `pinned` ones, which the consumer wants to keep, and returns by how many partitions it falls
-    /// short.
+    /// Revokes active partitions until `total` partitions are draining or released.
+    ///
+    /// Partitions that are already draining or released count towards `total`, because the registry
+    /// keeps asking for the same number until it receives the release.
+    ///
+    /// The `pinned` partitions are never revoked. Returns how many more partitions would have to be
+    /// revoked to reach `total`.
     pub(super) fn revoke(
         &mut self,
         now: Instant,
@@ -213,8 +227,8 @@ impl Holdings {
         self.unconfirmed.iter().fold(unused, |missing, (_, grant)| missing.difference(grant))
     }
 
-    /// Moves active partitions to `draining`. All draining partitions share one deadline, which
-    /// starts again.
+    /// Moves active partitions to `draining`. This restarts the drain timeout, which all draining
+    /// partitions share.
     fn drain(&mut self, now: Instant, revoked: &PartitionSet) {
         if !revoked.is_empty() {
             self.active = self.active.difference(revoked);
@@ -252,9 +266,11 @@ impl Holdings {
         }
     }
 
-    /// Fills in `returns`, the partitions that the worker releases, and `had`. That lists either
-    /// the partitions that it still leases and claims after data loss, or those that it wants back
-    /// after its lease has expired.
+    /// Fills in the request's `returns` and `had`.
+    ///
+    /// `returns` lists the partitions that the worker releases. In a claim after data loss, `had`
+    /// lists the partitions that the worker still leases. After the lease has expired, it lists
+    /// those that the worker wants back.
     pub(super) fn write_to(&self, request: &mut Request) {
         request.returns = self.released.clone();
         if request.says == Says::Claims {
@@ -265,14 +281,17 @@ impl Holdings {
     }
 }
 
-/// Returns up to `count` partitions to give up. They are evenly spaced, so that tasks with
-/// consecutive ids get different owners. A group with very many partitions gives up the highest
-/// instead, because scattered sets would be too costly for the registry.
+/// Chooses up to `count` partitions to give up.
+///
+/// They are evenly spaced, so that tasks with consecutive ids get different owners. If the group
+/// has very many partitions, this chooses the highest ones instead, because scattered sets would be
+/// too costly for the registry.
 fn pick(candidates: &PartitionSet, count: u32, partition_count: u32) -> PartitionSet {
     if partition_count > MAX_SPREAD_PARTITIONS {
         candidates.highest(count)
     } else {
-        // What the worker owns only shifts the pattern, so that workers pick differently.
+        // `spread::pick` uses `owned` only as an offset, so that different workers pick
+        // differently.
         let owned = candidates;
         spread::pick(candidates, count, owned)
     }

@@ -1,13 +1,14 @@
 //! The deadlines of the worker's own lease (rule 1 in `rules/partitions.md`).
 //!
-//! The lease must end before the other workers consider it expired. They count from when they
-//! receive an answer that the registry gave after this worker's. So this worker counts from
-//! earlier: when it sent its request.
+//! The lease must end before the other workers consider it expired. Another worker starts timing it
+//! on receiving an answer that the registry gave after this worker's answer. This worker starts
+//! timing earlier than that, when it sends its request.
 //!
 //! Some registries cannot detect that a failover has lost their latest writes. If a renewal is lost
-//! in that way, the others evict the worker when the renewal before it expires, while the worker
-//! still relies on the lost one. So a renewal there counts only once it is *confirmed*: a request
-//! that was sent a while after its answer has succeeded too.
+//! in that way, the other workers evict this one as soon as its previous renewal expires, while it
+//! still relies on the lost renewal. So with such a registry, a renewal counts only once it is
+//! *confirmed*. That happens when another request, sent a while after the renewal's answer, has
+//! also succeeded.
 
 use core::time::Duration;
 
@@ -16,8 +17,9 @@ use crate::time::Instant;
 
 /// Times the one lease that covers all of the worker's partitions.
 ///
-/// A lease counts from when its request was sent, so a slow answer cannot extend it. It is *open*
-/// while tasks may start, closes for the drain window, and then expires.
+/// A lease is timed from when its request was sent, so a slow answer cannot extend it. The lease is
+/// *open* while tasks may start. It *closes* when the drain window begins, and expires when that
+/// window ends.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct LeaseTimer {
     current: Option<LeasePeriod>,
@@ -58,7 +60,7 @@ impl LeaseTimer {
         }
     }
 
-    /// Returns until when tasks may start, or `None` unless the lease is open.
+    /// Returns the time until which tasks may start, or `None` if the lease is not open.
     pub(super) fn open_until(&self, durations: &Durations) -> Option<Instant> {
         self.current.filter(|period| period.is_open).map(|period| period.closes_at(durations))
     }
@@ -85,7 +87,8 @@ impl LeaseTimer {
         }
     }
 
-    /// Lets tasks start after a renewal, unless the lease is still in its drain window.
+    /// Opens the lease after a renewal, so that tasks may start. The lease stays closed if it is in
+    /// its drain window despite the renewal.
     pub(super) fn open(&mut self, now: Instant, durations: &Durations) {
         if let Some(period) = &mut self.current {
             period.is_open = now < period.closes_at(durations);
@@ -98,19 +101,20 @@ impl LeaseTimer {
         let is_too_soon = self.unconfirmed.is_some_and(|earlier| {
             next.sent_at < earlier.answered_at.saturating_add(durations.confirmation)
         });
-        // Keep the earlier renewal waiting. If each quick poll replaced it, none would ever be old
+        // If `next` came too soon to confirm the earlier renewal, keep the earlier one waiting.
+        // Otherwise frequent polls would keep replacing it, and no renewal would ever become old
         // enough to be confirmed.
         if is_too_soon { None } else { self.unconfirmed.replace(next) }
     }
 
-    /// Forgets the renewal that awaits confirmation. The registry has lost writes, which may
-    /// include it.
+    /// Forgets the renewal that awaits confirmation. Call this when the registry has lost writes,
+    /// because that renewal may be among them.
     pub(super) const fn discard_unconfirmed(&mut self) {
         self.unconfirmed = None;
     }
 
-    /// Closes an open lease that has reached its drain window. If it does, returns the time since
-    /// the lease's start, for the diagnostic.
+    /// Closes the lease if it is open and has reached its drain window. In that case, returns the
+    /// time since the lease's start, for the diagnostic.
     pub(super) fn close_if_due(&mut self, now: Instant, durations: &Durations) -> Option<Duration> {
         let period = self.current.as_mut()?;
         if !period.is_open || now < period.closes_at(durations) {

@@ -1,8 +1,9 @@
-//! The most partitions that a worker holds at once (rule 15 in `rules/partitions.md`).
+//! The limit on how many partitions a worker holds at once (rule 15 in `rules/partitions.md`).
 //!
 //! The registry does not know the limit, and grants each member an even share. So the worker
-//! enforces the limit itself. It releases the excess of a grant at once. A full worker asks for
-//! nothing that it would have to release again.
+//! enforces the limit itself. If a grant exceeds the limit, the worker releases the excess at once.
+//! A worker that has reached its limit avoids asking for partitions that it would only have to
+//! release again.
 
 use core::num::NonZeroU32;
 
@@ -11,9 +12,11 @@ use crate::partitions::set::PartitionSet;
 use crate::time::Instant;
 
 impl Machine {
-    /// Limits how many partitions the worker holds at once, including revoked ones that are still
-    /// in use. Without load balancing, the rest of its even share stays unowned, because no other
-    /// worker's share grows to make up for it.
+    /// Limits how many partitions the worker holds at once, including revoked partitions that are
+    /// still in use.
+    ///
+    /// Without load balancing, if the worker's even share exceeds the limit, the excess partitions
+    /// have no owner. The other workers do not take larger shares to make up for it.
     #[must_use]
     pub fn with_max_partitions(self, max: NonZeroU32) -> Self {
         Self { max_partitions: Some(max), ..self }
@@ -29,9 +32,11 @@ impl Machine {
         self.max_partitions.map_or(u32::MAX, |max| max.get().saturating_sub(self.holdings.count()))
     }
 
-    /// Estimates how many partitions the members have no room for if they share by count. It
-    /// assumes that all of them have this worker's limit. Returns 0 for a worker that is departing
-    /// or has no limit.
+    /// Estimates how many partitions would have no owner when sharing by count, because every
+    /// member is at its limit.
+    ///
+    /// This assumes that all members have the same limit as this worker. Returns 0 if this worker
+    /// is departing or has no limit.
     pub(crate) fn beyond_limits(&self) -> u32 {
         let is_in_group = self.phase.takes_partitions() && self.members > 0;
         match self.max_partitions {
@@ -43,8 +48,10 @@ impl Machine {
         }
     }
 
-    /// Makes a standby, which waits to replace a member, join at once. Call this when the members
-    /// have no room for some partitions, since the standby is then needed in addition to them.
+    /// Makes a standby join at once, instead of waiting to replace a member.
+    ///
+    /// Call this when the members' limits leave some partitions without an owner, because the group
+    /// then needs an additional member.
     pub(crate) fn end_standby(&mut self, now: Instant) {
         if matches!(self.phase, MachinePhase::Standby { .. }) {
             self.phase = MachinePhase::Member;
@@ -53,12 +60,14 @@ impl Machine {
     }
 
     /// Returns the partitions to [ask for](crate::partitions::Request::planned), or `None` to ask
-    /// for a share by count. With a plan, these are the planned partitions that the worker lacks,
-    /// as far as it has room for them.
+    /// for an even share.
     ///
-    /// The registry knows nothing of limits. So a full worker whose share by count may exceed its
-    /// limit asks for an empty set, or the registry would keep granting what the worker has just
-    /// declined.
+    /// With a plan, these are the planned partitions that the worker lacks, up to the number that
+    /// it has room for.
+    ///
+    /// Without a plan, the worker asks for an empty set if it is at its limit and an even share may
+    /// exceed that limit. The registry does not know about limits, and would otherwise keep
+    /// granting the partitions that the worker has just declined.
     pub(super) fn wanted(&self) -> Option<PartitionSet> {
         match self.plan.wanted() {
             Some(planned) => Some(self.holdings.missing(planned).lowest(self.room())),

@@ -2,8 +2,9 @@
 //! `rules/partitions.md`).
 //!
 //! The other members learn of their larger shares only when they next renew. If a departing worker
-//! released its partitions at once, they would lie unowned until then. So the worker first tells
-//! the registry that it leaves, and keeps working until its successors poll for the partitions.
+//! released its partitions at once, the partitions would have no owner until then. So the worker
+//! first tells the registry that it is leaving, and keeps working until the next owners are polling
+//! for its partitions.
 
 use core::time::Duration;
 
@@ -15,27 +16,29 @@ use crate::time::Instant;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Notice {
     ends_at: Instant,
-    /// The group's size before the announcement, from which `handle_renewal` tells whether the
-    /// group has shrunk. `None` once the registry has acknowledged the announcement.
+    /// The group's size before the announcement, which `handle_renewal` uses to tell whether the
+    /// group has shrunk. This is `None` once the registry has acknowledged the announcement.
     members_before: Option<u32>,
     /// Whether the worker shuts down afterwards, instead of staying out of service until it is
     /// resumed.
     pub(super) stops: bool,
 }
 
-/// How long a notice lasts after the registry has acknowledged it, by who takes the partitions.
+/// How long the notice period lasts after the registry has acknowledged the announcement, depending
+/// on who takes the partitions.
 #[derive(Clone, Copy)]
 pub(super) struct NoticePeriods {
-    /// The remaining members share them.
+    /// The period if the remaining members share the partitions.
     pub(super) for_members: Duration,
-    /// A standby takes them all.
+    /// The period if a standby takes all the partitions.
     pub(super) for_successor: Duration,
 }
 
 impl Notice {
-    /// Starts the notice. Unless the registry acknowledges the announcement, it ends after
-    /// `renewal`, the usual time between two requests, so that an outage cannot hold up the
-    /// departure.
+    /// Starts the notice period.
+    ///
+    /// If the registry does not acknowledge the announcement, the period ends after `renewal`, the
+    /// usual time between two requests. This keeps an outage from holding up the departure.
     pub(super) const fn new(now: Instant, members: u32, renewal: Duration) -> Self {
         Self { ends_at: now.saturating_add(renewal), members_before: Some(members), stops: false }
     }
@@ -56,17 +59,18 @@ impl Notice {
     ) {
         let Some(before) = self.members_before.take() else { return };
         if intent != Says::Leaves {
-            // This request did not announce the departure, so keep waiting for one that does. Its
-            // answer has a more recent group size to compare with.
+            // This request did not announce the departure, so keep waiting for one that does.
+            // Meanwhile, remember the more recent group size for the comparison below.
             self.members_before = Some(renewed.members);
             return;
         }
         // The registry either gives this worker's place to a standby, or shrinks the group at once.
         // So a group that has not shrunk has a successor.
         let has_successor = renewed.members >= before;
-        // If no member is left, a shutdown has nobody to wait for. A worker that only goes out of
-        // service still waits. The `Worker` may cancel that departure when it learns that no other
-        // worker would do the work. Then no work is interrupted.
+        // If no member is left, a worker that shuts down has nobody to wait for. A worker that is
+        // only being drained still waits, because the `Worker` may cancel the drain when it learns
+        // that nobody else would do the work. Thanks to the wait, no work has been interrupted by
+        // then.
         let is_last = renewed.members == 0 && self.stops;
         let period = if is_last {
             Duration::ZERO

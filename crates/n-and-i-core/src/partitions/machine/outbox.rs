@@ -1,7 +1,8 @@
 //! Turns changes of state into outputs.
 //!
-//! Ownership and the deadline are not queued. They are compared with what the caller last polled,
-//! so a caller that polls late gets the current state, and never an outdated lease.
+//! Changes of ownership and of the deadline are not queued. Instead, each poll compares the current
+//! state with what the caller was last told. So a caller that polls late gets the current state,
+//! and never an outdated lease.
 
 use alloc::collections::VecDeque;
 use core::mem;
@@ -33,9 +34,10 @@ impl MachineOutbox {
         self.reports.pop_front().map(Output::Report)
     }
 
-    /// Returns an output if ownership has changed. While the worker owns nothing, a new reason
-    /// counts as a change only if it replaces `Expired` or `Drained`, or is the long-lasting
-    /// `NoPartition` or `Drained`.
+    /// Returns an output if the worker's ownership has changed.
+    ///
+    /// If the worker still owns nothing and only the reason has changed, there is an output only if
+    /// the old reason was `Expired` or `Drained`, or the new one is `NoPartition` or `Drained`.
     pub(super) fn poll_ownership(
         &mut self,
         lease: Option<Lease>,
@@ -44,10 +46,9 @@ impl MachineOutbox {
         let has_changed = match (&lease, &self.ownership) {
             (Some(lease), Ok(announced)) => lease.partitions != *announced,
             (None, &Err(announced)) => {
-                // `Starting` and `Rebalancing` pass quickly, and an output for each step between
-                // them would be noise. But the caller must learn when the worker will stay idle,
-                // and when it is back after an expired lease or from being out of service
-                // (`Drained`).
+                // `Starting` and `Rebalancing` are short-lived, so reporting each change between
+                // them would be noise. But the caller must learn when the worker is going to stay
+                // idle, and when it has recovered from an expired lease or is back in service.
                 let was_lasting = matches!(announced, Reason::Expired | Reason::Drained);
                 let is_lasting = matches!(reason, Reason::NoPartition | Reason::Drained);
                 announced != reason && (was_lasting || is_lasting)

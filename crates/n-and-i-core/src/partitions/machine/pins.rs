@@ -1,11 +1,14 @@
 //! Chooses the partitions that a rebalance revokes, and spares the pinned ones (rule 17 in
 //! `rules/partitions.md`).
 //!
-//! A partition whose state cannot be saved would lose that state if it moved, so the consumer pins
-//! it. The registry never takes a partition from a live worker. It only repeats in every answer how
-//! many the worker should give up. With a plan of load balancing, the worker itself compares its
-//! partitions with the plan at every renewal. Either way, it can postpone a revocation without
-//! telling anyone, and the first renewal after the pin has ended makes up for it.
+//! The consumer pins a partition while it cannot save the partition's state, because a move would
+//! lose that state.
+//!
+//! The registry does not need to know about pins, because it never takes a partition from a live
+//! worker. It only says in every answer how many partitions the worker should give up. With load
+//! balancing, the worker itself compares its partitions with the plan at every renewal. In both
+//! cases, the worker can postpone a revocation without telling anyone. The first renewal after the
+//! pin has ended then revokes the partition.
 
 use super::Machine;
 use crate::partitions::set::PartitionSet;
@@ -28,13 +31,15 @@ impl Machine {
     /// Returns how many partitions the worker keeps beyond its share, because they are pinned. The
     /// `Worker` reports each change of this number.
     pub(crate) fn postponed_moves(&self) -> u32 {
-        // Pins do not hold when the worker goes out of service, shuts down or loses its lease. If
-        // that has happened since the latest rebalance, fewer partitions are left.
+        // Pins have no effect when the worker is drained, shuts down or loses its lease. If that
+        // has happened since the latest rebalance, the worker may have fewer partitions left than
+        // `postponed`.
         self.pins.postponed.min(self.holdings.active().len())
     }
 
-    /// Revokes unpinned partitions until the `surplus` that the registry demands is met, counting
-    /// earlier revocations, or until only pinned ones are left.
+    /// Revokes unpinned partitions until the worker is giving up `surplus` partitions, as the
+    /// registry asks, or until only pinned ones are left. Partitions that were revoked earlier
+    /// count towards `surplus`.
     pub(super) fn revoke_surplus(&mut self, now: Instant, surplus: u32) {
         let pinned = self.holdings.active().intersection(&self.pins.partitions);
         let shortfall = self.holdings.revoke(now, surplus, &pinned, self.terms.partitions);
@@ -44,9 +49,10 @@ impl Machine {
     /// Revokes the unpinned partitions outside `planned`.
     pub(super) fn revoke_unplanned(&mut self, now: Instant, planned: &PartitionSet) {
         let pinned = self.holdings.active().intersection(&self.pins.partitions);
-        // Only this worker asks for the partitions of its plan. If pinned partitions used up its
-        // `max_partitions`, the planned ones would have no owner for as long as the pins last. So
-        // keep only as many pinned ones as fit beside the plan.
+        // No other worker asks for the partitions that are planned for this one. If pinned
+        // partitions used up this worker's `max_partitions`, the planned ones would have no owner
+        // for as long as the pins last. So keep only as many pinned partitions as fit in addition
+        // to the planned ones.
         let limit = self.max_partitions.map_or(u32::MAX, u32::from);
         let spared = pinned.difference(planned).lowest(limit.saturating_sub(planned.len()));
         self.pins.postponed = spared.len();

@@ -1,5 +1,5 @@
-//! A drained worker's silence, which lets refused workers take the group's name over (rule 12 in
-//! `rules/partitions.md`).
+//! Pauses a drained worker's renewals, so that refused workers can take over the group's name (rule
+//! 12 in `rules/partitions.md`). Such a pause is called a *silence*.
 //!
 //! Workers with other terms are refused until the group has sent no request for a whole lease. A
 //! drained worker owns nothing but keeps renewing. If only drained workers were left, they would
@@ -12,9 +12,11 @@ use super::durations::Durations;
 use crate::partitions::messages::Renewed;
 use crate::partitions::terms::Terms;
 
-/// The length of the first silence, in intervals. A refused worker waits out a lease of two
-/// intervals. It may need a third to notice the silence, and a fourth to act on it. The fifth
-/// allows for other drained workers, which fall silent only at their next renewal.
+/// The length of the first silence, in intervals.
+///
+/// A refused worker must wait for one lease, which is two intervals. It may need a third interval
+/// to notice the silence, and a fourth to act on it. The fifth allows for other drained workers,
+/// which pause only at their next renewal.
 const SILENT_INTERVALS: u32 = 5;
 /// How many times the silence doubles while nobody takes over.
 const MAX_DOUBLINGS: u8 = 2;
@@ -28,9 +30,11 @@ pub(super) struct Silence {
 }
 
 impl Silence {
-    /// Handles a renewal. If only this worker and other drained ones keep refused workers out,
-    /// returns the refused workers' terms and how long to stay silent. `is_idle` says whether this
-    /// worker is drained and has released all partitions.
+    /// Handles a renewal, and decides whether to pause.
+    ///
+    /// If other workers are being refused and only drained workers keep the group alive, returns
+    /// the refused workers' terms and the length of the pause. `is_idle` says whether this worker
+    /// is drained and has released all partitions.
     pub(super) fn handle_renewal(
         &mut self,
         renewed: &Renewed,
@@ -50,10 +54,10 @@ impl Silence {
                 return None;
             }
         };
-        // The refused workers wait out the longer of the two groups' leases.
+        // The refused workers wait for one lease, using the longer of the two groups' intervals.
         let silence = durations.interval.max(Durations::new(theirs).interval) * SILENT_INTERVALS;
-        // Two drained workers may be out of step, so that each renews during the other's silence. A
-        // longer silence makes the pauses overlap for long enough.
+        // Two drained workers may be out of step, so that each renews during the other's pause.
+        // Doubling the pause each time makes their pauses overlap for long enough.
         let silence = silence * (1 << self.fruitless);
         self.fruitless = (self.fruitless + 1).min(MAX_DOUBLINGS);
         Some((theirs, silence))

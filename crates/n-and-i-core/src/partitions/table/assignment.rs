@@ -1,9 +1,10 @@
 //! Assignment: which partitions each worker owns.
 //!
-//! Every partition is in exactly one set: `free`, one worker's `assigned`, or `unknown`, which
-//! means that a lease from before a data loss may still cover it. The table never takes a partition
-//! from a live worker. Its reply says how many partitions the worker must give up, and the worker
-//! releases them once their jobs have finished.
+//! Every partition is in exactly one set: `free`, one worker's `assigned`, or `unknown`. A
+//! partition is `unknown` if a lease from before a data loss may still cover it.
+//!
+//! The table never takes a partition from a live worker. Instead, its reply says how many
+//! partitions the worker must give up, and the worker releases them once their jobs have finished.
 //!
 //! A change of the group's size starts a new generation, and each member gets its new target with
 //! its next request. So no request has to update all records.
@@ -15,8 +16,9 @@ use crate::partitions::spread::{self, MAX_SPREAD_PARTITIONS};
 use crate::time::ServerTime;
 
 impl Table {
-    /// Grants a claim: after data loss, the caller says that it still leases the partitions that it
-    /// `had`. It gets them back, except those that another worker owns.
+    /// Handles a claim after data loss, in which the caller says that it still leases the
+    /// partitions in `request.had`. The caller gets them back, except for any that another worker
+    /// owns.
     pub(super) fn claim(&mut self, caller: &mut WorkerRecord, request: &Request) {
         if request.says == Says::Claims {
             let claimed = request.had.intersection(&self.unknown.union(&self.free));
@@ -26,8 +28,8 @@ impl Table {
         }
     }
 
-    /// Frees the partitions that the caller releases, which its request lists in `returns`. Raising
-    /// the revision makes the reply list what it still owns.
+    /// Frees the partitions that the caller releases in `request.returns`. This also raises the
+    /// revision, so that the reply carries the remaining assignment.
     pub(super) fn release(&mut self, caller: &mut WorkerRecord, request: &Request) {
         let released = caller.assigned.intersection(&request.returns);
         if !released.is_empty() {
@@ -37,10 +39,11 @@ impl Table {
         }
     }
 
-    /// Sets how many partitions a member should own in this generation. The targets add up to the
-    /// partition count. If the partitions do not divide evenly, some members get one extra
-    /// partition. Where possible, those are members that already own one, so that few partitions
-    /// move.
+    /// Sets how many partitions a member should own in this generation.
+    ///
+    /// The members' targets add up to the partition count. If the partitions do not divide evenly,
+    /// some members get one extra partition. Members that already own an extra partition are
+    /// preferred, so that few partitions move.
     pub(super) fn assign_target(&mut self, member: &mut WorkerRecord) {
         if member.target.generation == self.generation {
             return;
@@ -48,9 +51,9 @@ impl Table {
         let base = self.terms.partitions / self.members;
         let remainder = self.terms.partitions % self.members;
         self.targets_assigned += 1;
-        // Count the members that will still get a target after this one. Leave out the vacancies
-        // whose target is outdated. They count as members, but send no requests, so they cannot be
-        // relied on to take an extra partition.
+        // Count the members that have yet to get a target after this one. Leave out vacancies with
+        // an outdated target. They count as members, but they send no requests, so we cannot rely
+        // on them to take an extra partition.
         let outdated = self
             .vacancies
             .iter()
@@ -59,8 +62,8 @@ impl Table {
         let members_left = (self.members - self.targets_assigned) as usize - outdated;
         let extras_left = remainder - self.extras_assigned;
         let owns_extra = member.assigned.len() > base;
-        // If more extras are left than members to come, skipping this member would leave a
-        // partition in nobody's target.
+        // If more extra partitions are left than members without a target, this member must take
+        // one. Otherwise a partition would be in nobody's target.
         let must_take_extra = extras_left as usize > members_left;
         let has_extra = extras_left > 0 && (owns_extra || must_take_extra);
         self.extras_assigned += u32::from(has_extra);
@@ -68,9 +71,11 @@ impl Table {
             MemberTarget { generation: self.generation, count: base + u32::from(has_extra) };
     }
 
-    /// Chooses the free partitions to grant. A caller that follows a plan of load balancing gets
-    /// those that it asks for. Any other gets enough to reach its target, preferably those that it
-    /// `had` before its lease expired.
+    /// Chooses the free partitions to grant.
+    ///
+    /// A caller that follows a load-balancing plan gets the free partitions that it asks for. Any
+    /// other caller gets enough to reach its target, preferably those that it owned before its
+    /// lease expired (`request.had`).
     fn pick_free(&self, caller: &WorkerRecord, request: &Request) -> PartitionSet {
         if let Some(planned) = &request.planned {
             return self.free.intersection(planned);
@@ -81,9 +86,11 @@ impl Table {
         preferred.union(&others)
     }
 
-    /// Returns up to `wanted` candidates. They are evenly spaced, so that tasks with consecutive
-    /// ids get different owners. A group with very many partitions gets the lowest instead, because
-    /// scattered sets would be too costly for the registry.
+    /// Chooses up to `wanted` of the candidates.
+    ///
+    /// They are evenly spaced, so that tasks with consecutive ids get different owners. If the
+    /// group has very many partitions, this chooses the lowest ones instead, because scattered sets
+    /// would be too costly for the registry.
     fn pick(&self, candidates: &PartitionSet, wanted: u32, caller: &WorkerRecord) -> PartitionSet {
         if self.terms.partitions > MAX_SPREAD_PARTITIONS {
             candidates.lowest(wanted)
@@ -92,8 +99,8 @@ impl Table {
         }
     }
 
-    /// Grants the caller the free partitions that it is due. It gets a new fencing token if there
-    /// are any, or if it starts its work anew.
+    /// Grants free partitions to the caller. The caller gets a new fencing token if it is granted
+    /// any, or if it is starting its work afresh.
     pub(super) fn grant(&mut self, caller: &mut WorkerRecord, request: &Request, at: ServerTime) {
         let granted = self.pick_free(caller, request);
         if !granted.is_empty() {
@@ -101,14 +108,15 @@ impl Table {
             caller.assigned = caller.assigned.union(&granted);
             caller.revision += 1;
         }
-        // Revision 0 means that the caller holds no version of its assignment, for example because
-        // its lease expired before it was evicted. It starts its work anew, so it needs a new token
-        // even without a new grant. A claim after data loss also has revision 0, but continues an
-        // unbroken lease, and keeps its token.
+        // Revision 0 means that the caller holds no assignment, for example because its lease
+        // expired but it was not evicted yet. It is starting its work afresh, so it needs a new
+        // token even if it is granted nothing new. A claim after data loss also has revision 0, but
+        // it continues an uninterrupted lease, so the caller keeps its token.
         let starts_afresh = request.revision == 0 && request.says != Says::Claims;
         if !granted.is_empty() || starts_afresh {
             let millis = i64::try_from(at.as_micros() / 1_000).unwrap_or(i64::MAX);
-            // Follow the clock, so that tokens rise even if the table is lost with all its workers.
+            // Derive the token from the clock, so that tokens keep rising even if the table is lost
+            // and no worker survives to report the latest one.
             self.token = millis.max(self.token + 1);
             caller.token = self.token;
         }

@@ -1,10 +1,11 @@
 //! Membership: which workers share the partitions.
 //!
-//! Whenever the number of members changes, every member's target changes too. A rolling deploy
-//! would so move partitions twice for each replaced worker. To avoid that, a new worker starts as a
-//! standby, and a departing member passes its target to one. If there is no standby, it leaves a
-//! vacancy, which keeps the target for the next newcomer for half an interval (rule 9 in
-//! `rules/partitions.md`).
+//! Whenever the number of members changes, every member's target changes too. So a rolling deploy
+//! would move partitions twice for each worker that it replaces.
+//!
+//! To avoid that, a new worker starts as a standby, and a departing member passes its target to a
+//! standby. If there is no standby, the member leaves a vacancy, which reserves the target for the
+//! next new worker for half an interval (rule 9 in `rules/partitions.md`).
 //!
 //! A drained worker stays in the leaving phase until it joins again.
 
@@ -15,11 +16,11 @@ use crate::partitions::view::Phase;
 use crate::time::ServerTime;
 use crate::worker_id::WorkerId;
 
-/// The value of a standby's `last_request` while it has no entry in the queue of standbys, because
-/// it is new or was skipped as unresponsive. Its next request adds an entry.
+/// The value of `last_request` for a standby that is not in the queue of standbys, because it is
+/// new or was skipped as unresponsive. The standby is queued at its next request.
 pub(super) const NOT_QUEUED: ServerTime = ServerTime::from_micros(0);
-/// The greatest revision that a new record takes from its request's number. It leaves room to grow
-/// within the nine digits that Redis stores.
+/// Caps the initial revision that `admit` derives from a request's number. Redis stores a revision
+/// in nine digits, and this leaves room for it to grow.
 const MAX_INITIAL_REVISION: u64 = 500_000_000;
 
 impl Table {
@@ -32,10 +33,12 @@ impl Table {
             number: 0,
             answer: 0,
             last_request: NOT_QUEUED,
-            // Exceed the caller's revision, so that the reply carries the assignment. Also try to
-            // exceed the revision of an evicted caller's earlier record: if a failover restores
-            // that record, the worker is then ahead of the table, which reveals the data loss. Such
-            // a caller may send revision 0, so use its request number too, which keeps rising.
+            // The revision must exceed the caller's, so that the reply carries the assignment.
+            //
+            // If the caller was evicted, it should also exceed the revision of the deleted record.
+            // Then, if a failover restores that record, the worker is ahead of the table, which
+            // reveals the data loss. An evicted caller may send revision 0, so also use its request
+            // number, which keeps rising.
             revision: (request.revision + 1).max(request.number.min(MAX_INITIAL_REVISION)),
             token: request.token,
             phase: Phase::Standby,
@@ -57,18 +60,20 @@ impl Table {
         caller.last_request = at;
     }
 
-    /// Moves the caller to the phase that it asks for. Its intent is in `request.says`, where
-    /// `Stays` asks to join or to remain a member. A worker that asks to stand by joins at once if
-    /// there is a vacancy or no member, or if it cannot be queued. `is_queued` says whether it
-    /// already has an entry in the queue.
+    /// Moves the caller to the phase that it asks for in `request.says`. `Stays` asks to join, or
+    /// to remain a member.
+    ///
+    /// A worker that asks to stand by joins at once if there is a vacancy, if the group has no
+    /// member, or if it cannot be queued. `is_queued` says whether the caller is already in the
+    /// queue of standbys.
     pub(super) fn apply_intent(
         &mut self,
         caller: &mut WorkerRecord,
         request: &Request,
         is_queued: bool,
     ) {
-        // A standby that has timed out asks to join. It keeps waiting while another worker seems to
-        // have crashed, because it may soon inherit that place (rule 13).
+        // A standby that has timed out asks to join. Keep it waiting while another worker seems to
+        // have crashed, because it may soon inherit that worker's place (rule 13).
         let stands_by = request.says == Says::StandsBy
             || (request.says == Says::Stays && self.may_be_overdue(request));
         match (request.says, caller.phase) {
@@ -87,9 +92,10 @@ impl Table {
         }
     }
 
-    /// Queues the caller as a standby. Returns false, so that it joins instead, if the table is
-    /// recovering from data loss (some partitions are `unknown`), or already has one standby per
-    /// member.
+    /// Adds the caller to the queue of standbys, and returns whether it was added.
+    ///
+    /// The caller is not added, and must join instead, if the table is recovering from data loss
+    /// (some partitions are `unknown`), or already has one standby per member.
     fn enqueue_standby(&mut self, worker: WorkerId) -> bool {
         // A worker that joins or leaves is not removed from the queue. Drop such entries from the
         // front now, or they would count against the queue's limit.
@@ -146,16 +152,16 @@ impl Table {
                     record.target = target;
                     return true;
                 }
-                // The standby has missed its polls and may have crashed. As a member, it would
-                // leave its share unowned until its eviction.
+                // The standby has missed its polls and may have crashed, so skip it. If it became a
+                // member, its share could have no owner until it was evicted.
                 record.last_request = NOT_QUEUED;
             }
         }
         false
     }
 
-    /// Changes the member count, and starts a new generation. That outdates all targets, and each
-    /// member gets a new one with its next request.
+    /// Changes the member count, and starts a new generation. This invalidates all targets, and
+    /// each member gets a new target with its next request.
     pub(super) fn resize(&mut self, change: i32) {
         self.members = self.members.saturating_add_signed(change);
         self.generation += 1;

@@ -1,9 +1,9 @@
-//! The workers' notes, the plan and the commands, and the view that joins them with the lease
-//! table.
+//! Stores the workers' notes, the load-balancing plan and operators' commands, and combines them
+//! with the lease table into a view.
 //!
-//! No lease depends on commands, notes or the plan, and workers of earlier releases update the
-//! table without them. So they are stored apart, and each use first drops what belongs to a
-//! departed worker or to an earlier table.
+//! No lease depends on this data, and workers of earlier releases update the table without knowing
+//! about it. So it is stored separately from the table. Before each use, any entries that belong to
+//! a departed worker or to an earlier era are dropped.
 
 mod text;
 
@@ -23,22 +23,23 @@ use crate::worker_id::WorkerId;
 /// The notes, plan and commands of one group. A registry that offers a [`View`] stores them beside
 /// the group's [`Table`].
 ///
-/// `Display` and `FromStr` convert them to and from text. Replace missing or damaged notes with the
-/// default: the workers then publish theirs again. It is safe for other processes to update the
-/// table without the notes.
+/// Use `Display` and `FromStr` to convert the notes to and from text. If the stored text is missing
+/// or damaged, use `Notes::default()` instead, and the workers will publish their notes again.
+///
+/// It is safe for other processes to update the table without updating the notes.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Notes {
-    /// The era (lifetime of the lease table) that the notes belong to, once anything is stored.
+    /// The era of the lease table that the notes belong to, or `None` until something is stored.
     era: Option<Era>,
-    /// Rises with each note that `Publish` stores, which changes the view's version. `Report`
-    /// leaves it as it is.
+    /// Increases whenever `Publish` stores a note, which changes the view's version. `Report` does
+    /// not change it.
     stamp: u64,
     /// The plan's short header, which every renewal carries.
     plan: Stamped,
     /// The rest of the plan, for the worker that computes the next one.
     plan_body: String,
-    /// Identifies the latest command to any worker; 0 for none. A new command must name it, so that
-    /// only one of two concurrent commands is stored.
+    /// Identifies the latest command to any worker, or is 0 if there is none. A new command must
+    /// name this stamp, so that only one of two concurrent commands is stored.
     command_stamp: u64,
     by_worker: BTreeMap<WorkerId, WorkerNotes>,
 }
@@ -52,9 +53,14 @@ struct WorkerNotes {
 }
 
 impl Notes {
-    /// Adds the view's version, the number of the worker's note and its advice (the plan's header,
-    /// and what is stored for this worker) to an answer, and forgets departed workers. Call it
-    /// after [`Table::answer`], in the same transaction. Saving the notes afterwards is optional.
+    /// Completes the answer to a worker's lease request. Call this after [`Table::answer`], in the
+    /// same transaction.
+    ///
+    /// If the answer is a renewal, this fills in the view's version, the number of the worker's
+    /// stored note, and the worker's [`Advice`].
+    ///
+    /// This also drops the entries of departed workers, but you do not have to save the notes
+    /// afterwards.
     pub fn annotate(&mut self, table: Option<&Table>, worker: WorkerId, answer: &mut Answer) {
         let Some(table) = table else { return };
         self.prune(table);
@@ -70,7 +76,9 @@ impl Notes {
         }
     }
 
-    /// Applies a request, and returns the reply. The notes need saving only after [a
+    /// Applies a view request, and returns the reply.
+    ///
+    /// You only need to save the notes afterwards if the request [is a
     /// write](ViewRequest::is_write).
     pub fn answer(
         &mut self,
@@ -137,8 +145,8 @@ impl Notes {
         self.by_worker.get(&worker).cloned().unwrap_or_default()
     }
 
-    /// Stores a note, unless its worker is not in the table or has one with the same or a greater
-    /// number. Returns whether it did.
+    /// Stores a note, and returns whether it was stored. The note is ignored if its worker is not
+    /// in the table, or already has a note with the same or a greater number.
     fn publish(&mut self, table: &Table, worker: WorkerId, note: &Note) -> bool {
         let is_new =
             table.records.contains_key(&worker) && note.number() > self.note_number(worker);
@@ -175,17 +183,22 @@ impl Notes {
         ViewReply::Accepted { stamp }
     }
 
-    /// Returns the view's version. It is a digest of the table rather than a counter, because
-    /// workers of earlier releases also change the table, and would not raise a counter. Every
-    /// change of owner shows in it: a grant raises the token, and a release, an eviction or a claim
-    /// after data loss changes the unowned partitions.
+    /// Returns the view's version.
+    ///
+    /// The version is a digest of the table rather than a counter, because workers of earlier
+    /// releases also change the table, and would not increment a counter. Every change of owner
+    /// changes the digest: a grant raises the token, and a release, an eviction or a claim after
+    /// data loss changes the sets of unowned partitions.
     fn version(&self, table: &Table) -> ViewVersion {
         let Table { era, generation, token, free, unknown, .. } = table;
         ViewVersion::of(format_args!("{era}/{generation}/{token}/{}/{free}/{unknown}", self.stamp))
     }
 
-    /// Returns a snapshot of the group at time `at`: the table's workers, each with its note, its
-    /// part of the plan and its command. `is_listed` selects the workers by id and fencing token.
+    /// Returns a snapshot of the group at time `at`, which lists each worker with its note, its
+    /// part of the plan and its command.
+    ///
+    /// `is_listed` gets a worker's id and fencing token, and decides whether to include that
+    /// worker.
     fn view(
         &self,
         table: &Table,
@@ -226,8 +239,8 @@ impl Notes {
     }
 }
 
-/// Returns the stamp of the next write. It follows the clock, so that a rollback does not repeat a
-/// value.
+/// Returns the stamp for the next write. Stamps are derived from the clock, so that they do not
+/// repeat after a rollback.
 fn next_stamp(previous: u64, at: ServerTime) -> u64 {
     previous.saturating_add(1).max(at.as_micros())
 }

@@ -12,9 +12,10 @@ use crate::worker_id::WorkerId;
 
 /// The lease table of one group. A registry stores it, and applies each request to it atomically.
 ///
-/// Ownership never depends on the registry's clock, which only decides who waits for whom. So the
-/// clock may step, or change in a failover. A store without a clock, such as a compare-and-set
-/// store, can use each worker's wall clock.
+/// The registry's clock times waiting periods, such as how long a departed member's share is
+/// reserved, but exclusive ownership never depends on it. So the clock may step, or change in a
+/// failover. A store without a clock, such as a compare-and-set store, can use each worker's wall
+/// clock.
 ///
 /// # In a database of your own
 ///
@@ -52,16 +53,16 @@ use crate::worker_id::WorkerId;
 /// # assert!(matches!(lease(&mut row, terms, &request, at), Ok(Answer::NewEra { .. })));
 /// ```
 ///
-/// Return the answer only after the commit. The text has several lines, and about 70 bytes per
-/// worker. You can delete it when the table [is abandoned](Table::is_abandoned).
+/// Return the answer only after the transaction has committed. The stored text has several lines,
+/// and takes about 70 bytes per worker. You can delete it when the table [is
+/// abandoned](Table::is_abandoned).
 #[doc(alias = "LeaseTable")]
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Table {
     pub(super) terms: Terms,
     pub(super) era: Era,
-    /// The identity of the server that started the era (this lifetime of the table). Another
-    /// identity means that writes may have been lost. `None` if the registry cannot tell servers
-    /// apart.
+    /// The identity of the server on which the era started, or `None` if the registry cannot tell
+    /// servers apart. If a request arrives with a different identity, writes may have been lost.
     pub(super) server: Option<u128>,
     /// The number of the latest answer to any worker.
     pub(super) answers: u64,
@@ -70,24 +71,26 @@ pub struct Table {
     pub(super) watermark: u64,
     /// The greatest fencing token that was issued, or that a worker has reported.
     pub(super) token: i64,
-    /// When the table last served a worker. A long gap suggests an outage, and a longer one expires
-    /// the table. A probe counts as a request from one lease earlier.
+    /// When the table last served a worker. After a long gap the table assumes an outage, and after
+    /// a longer one it expires. A probe is recorded as if it had arrived one lease earlier.
     pub(super) last_request: ServerTime,
     /// The end of the grace period, which suspends evictions after an outage.
     ///
-    /// `check_overdue` also stores here when it last started a sweep of the records, to limit how
-    /// often it does. A past time suspends nothing, and a field of its own would have changed the
-    /// format that every release reads.
+    /// `check_overdue` reuses this field to store when it last started a sweep, so that it can
+    /// limit how often it does so. That is harmless, because a time in the past suspends nothing. A
+    /// separate field would have changed the stored format, which every release must be able to
+    /// read.
     pub(super) grace_until: ServerTime,
 
     pub(super) records: BTreeMap<WorkerId, WorkerRecord>,
     /// The workers with a record. A sweep pages through them in this order over several requests.
     pub(super) slots: Vec<WorkerId>,
-    /// No record's latest answer is before this one. So no sweep is needed until the watermark
-    /// reaches it.
+    /// A lower bound on the latest answer of every record. No sweep is needed until the watermark
+    /// reaches this number.
     pub(super) oldest_answer: u64,
-    /// How many slots the current sweep has yet to check, and the oldest answer that it has found,
-    /// which becomes `oldest_answer` at its end. `None` between sweeps.
+    /// The state of the current sweep, or `None` between sweeps. It holds the number of slots left
+    /// to check, and the oldest answer found so far, which becomes `oldest_answer` when the sweep
+    /// ends.
     pub(super) sweep: Option<(usize, u64)>,
     /// The queue of standbys. It may still list workers that have joined or gone.
     pub(super) standbys: VecDeque<WorkerId>,
@@ -109,8 +112,8 @@ pub struct Table {
     /// nobody is granted one until those leases have expired.
     pub(super) unknown: PartitionSet,
 
-    /// Workers that were refused for their other parameters, the latest first, and when each entry
-    /// expires.
+    /// The workers that were refused because their parameters differ from the group's, most recent
+    /// first. Each entry has the worker's parameters and the time at which the entry expires.
     pub(super) refused: Vec<(WorkerId, Terms, ServerTime)>,
 }
 

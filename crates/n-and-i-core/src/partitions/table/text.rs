@@ -23,8 +23,8 @@ use crate::worker_id::WorkerId;
 /// The version of the format, which is the first word of the text.
 const VERSION: u32 = 1;
 
-/// The length of a worker's id as text. An entry in the queue of standbys (workers that wait to
-/// replace a member) is an id or a slot, and the parser tells them apart by this length.
+/// The length of a worker's id as text. The queue of standbys is stored as a mix of ids and slot
+/// numbers, and the parser tells them apart by this length.
 const WORKER_ID_DIGITS: usize = 32;
 
 /// The error from parsing a [`Table`] or its [`Notes`](super::Notes).
@@ -86,8 +86,8 @@ fn set(partitions: &PartitionSet) -> String {
     if partitions.is_empty() { NONE.into() } else { partitions.to_string() }
 }
 
-/// Returns how far `number` is before `near`, which takes fewer digits than the number itself. It
-/// wraps, so that every value survives the round trip.
+/// Returns how far `number` is before `near`, which takes fewer digits to write than the number
+/// itself. The subtraction wraps, so that `after` can restore any value.
 const fn before(near: u64, number: u64) -> i64 {
     near.wrapping_sub(number).cast_signed()
 }
@@ -131,8 +131,8 @@ impl Table {
             let until = before(last_request, until.as_micros());
             format!("{until}:{}:{count}", before(self.generation, *generation))
         });
-        // Write a standby's slot, which is shorter than its id. The queue may still list a worker
-        // whose record is gone. That one has no slot, so write its id.
+        // Write each standby's slot, which is shorter than its id. But the queue may still list a
+        // worker whose record is gone. Such a worker has no slot, so write its id instead.
         let standbys = self.standbys.iter().map(|worker| match self.records.get(worker) {
             Some(record) => record.slot.to_string(),
             None => worker.to_string(),
@@ -153,7 +153,7 @@ impl Table {
         record: &WorkerRecord,
     ) -> fmt::Result {
         let phase = match record.phase {
-            // The format calls standbys waiting workers.
+            // `w` stands for "waiting", the stored format's name for a standby.
             Phase::Standby => 'w',
             Phase::Member => 'm',
             Phase::Leaving => 'l',
@@ -208,8 +208,10 @@ impl Table {
         Ok(())
     }
 
-    /// Recomputes the member and target counters, which the text omits. Fails unless each current
-    /// target is the even share or one more, with no more extras than the division leaves over.
+    /// Recomputes the member and target counters, which are not stored in the text.
+    ///
+    /// Fails if a target of the current generation is neither the even share nor one more, or if
+    /// more targets include an extra partition than the remainder of the division allows.
     fn recount_members(&mut self) -> Result<(), InvalidTable> {
         let members = self.records.values().filter(|record| record.phase == Phase::Member);
         let targets = members.map(|record| record.target);

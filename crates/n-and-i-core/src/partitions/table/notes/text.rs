@@ -1,9 +1,16 @@
 //! The stored form of [`Notes`]: three lines for the group, and three for each worker.
 //!
-//! The group's first line has the lease table's era, and the stamps that identify the latest
-//! published note and the latest command. The other two have the header and the body of the plan of
-//! load balancing. A worker's lines have its id and an operator's latest command to it, the note
-//! that it has published, and its part of the plan.
+//! The group's lines contain:
+//!
+//! 1. the lease table's era, and the stamps of the latest published note and the latest command
+//! 2. the header of the load-balancing plan
+//! 3. the body of the plan
+//!
+//! Each worker's lines contain:
+//!
+//! 1. its id, and an operator's latest command to it
+//! 2. the note that it has published
+//! 3. its part of the plan
 
 use alloc::borrow::ToOwned;
 use core::fmt;
@@ -33,8 +40,8 @@ impl FromStr for Notes {
     type Err = InvalidTable;
 
     fn from_str(text: &str) -> Result<Self, InvalidTable> {
-        // No stored text has a carriage return. One at the end of a line would be lost when the
-        // notes are written and read again.
+        // Valid notes contain no carriage returns. Strip any at the end of a line now, because they
+        // would not survive writing the notes and reading them again.
         let mut lines = text.lines().map(|line| line.trim_end_matches('\r'));
         parse(&mut lines).ok_or(InvalidTable::Damaged { part: "notes" })
     }
