@@ -1,10 +1,11 @@
-//! The cache of the other workers' partitions and addresses. Its answers are hints, never
-//! ownership.
+//! The cache of the other workers' partitions and addresses. Its answers are only hints, and never
+//! prove ownership.
 //!
-//! A lookup happens for every forwarded request, so it cannot ask the store. The directory answers
-//! from a copy of the view. The view has a version, so an unchanged copy is cheap to confirm. A
-//! refresh confirms or replaces the copy, and a renewal of the worker's lease carries the version
-//! too. Nothing is read until the first lookup.
+//! Every forwarded request needs a lookup, so a lookup cannot query the store. Instead, the
+//! directory answers from a cached copy of the view. The view has a version, which makes it cheap
+//! to confirm that the copy is still current. A refresh either confirms or replaces the copy. Each
+//! renewal of the worker's lease also carries the version, so it can confirm the copy too. The
+//! directory reads nothing until the first lookup.
 //!
 //! | part | job |
 //! |---|---|
@@ -43,11 +44,12 @@ pub use owners::Peer;
 pub(super) use schedule::request_timeout;
 pub use schedule::{MAX_WAIT, Ticket};
 
-/// A view of up to this many workers is cheap enough to be read with every refresh, as a worker
-/// does while it seems to be alone.
+/// The largest view, in workers, that is cheap enough to read with every refresh. A worker does
+/// that while it seems to be alone (see `may_overlook_successor`).
 const SMALL_VIEW: usize = 16;
-/// After this many failed refreshes in a row, a failed read of the changes is not repeated. A
-/// custom registry may pass on views with a token, but refuse that request.
+/// After this many consecutive failed refreshes, the directory falls back from reading the changes
+/// to reading the whole view. A custom registry may return views with a token, which suggests that
+/// it supports `ReadChanges`, and still refuse that request.
 const MAX_FAILED_CHANGES: u32 = 3;
 
 /// What the cache knows about a partition, from
@@ -57,13 +59,15 @@ const MAX_FAILED_CHANGES: u32 = 3;
 pub struct Lookup {
     /// The other worker that owned the partition recently.
     pub owner: Result<Peer, Miss>,
-    /// Set if a better answer is worth waiting for: the cache is empty or older than a lease (two
-    /// intervals), and the store is not known to be down. Wait for this refresh, for at most
-    /// [`MAX_WAIT`], and look the partition up again.
+    /// The refresh to wait for, if waiting is likely to give a better answer. Wait for at most
+    /// [`MAX_WAIT`], and then look the partition up again.
+    ///
+    /// This is set if the cache is empty or older than a lease (two intervals), and the store is
+    /// not known to be down.
     pub refresh: Option<Ticket>,
 }
 
-/// Why the cache names no owner.
+/// The reason why a lookup in the cache found no owner.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Miss {
@@ -71,11 +75,12 @@ pub enum Miss {
     NoView,
     /// No other worker owns the partition.
     Unassigned,
-    /// The running group has this many partitions, and not the number that the lookup assumed, as
-    /// during a change of parameters. Compute the key's partition for that count, and look it up
-    /// again.
+    /// The running group has this number of partitions, which differs from the count that was
+    /// passed to the lookup. That happens while the group's parameters are being changed. Compute
+    /// the key's partition for this count, and look it up again.
     OtherCount(u32),
-    /// The partition's number is not below the number of partitions that the lookup gave.
+    /// The partition number is greater than or equal to the partition count that was passed to the
+    /// lookup.
     OutOfRange,
 }
 
@@ -90,10 +95,12 @@ pub(super) struct Directory {
     owners: CachedOwners,
     conflicts: AddressConflicts,
     pub(super) suspects: Suspects,
-    /// The local worker's note in the latest view, with that view's version. The next renewal
-    /// passes it on, so that the worker can publish it again if the stored address is wrong.
+    /// The local worker's note as listed in the latest view, and that view's version. The next
+    /// `handle_renewal` returns the note, so that the worker can publish it again if the stored
+    /// address is wrong.
     own_note: Option<(ViewVersion, Note)>,
-    /// Where to continue with the changes, or `None` if the next read must be a whole one.
+    /// The position from which to read the next changes, or `None` if the next read must fetch the
+    /// whole view.
     cursor: Option<Cursor>,
     asked: Asked,
 }
@@ -102,7 +109,7 @@ pub(super) struct Directory {
 #[derive(Debug)]
 enum Asked {
     Version,
-    /// The changes, and these workers.
+    /// The changes since the cursor, plus the entries of these workers.
     Changes(Vec<WorkerId>),
     View,
 }
@@ -154,11 +161,12 @@ impl Directory {
             _ if !self.schedule.has_view() => Err(Miss::NoView),
             _ => self.owners.get(partition).cloned().ok_or(Miss::Unassigned),
         };
-        // `OtherCount` tells the caller how to go on, so it is as good as an owner: it causes a
-        // refresh only if the cache is old.
+        // `OtherCount` is a useful answer, because the caller can retry with the right count. So
+        // treat it like a hit, which causes a refresh only if the cache is old.
         let is_answered = matches!(owner, Ok(_) | Err(Miss::OtherCount(_)));
         let refresh = self.schedule.handle_lookup(now, is_answered);
-        // A postponed read can be further away than a lookup would wait.
+        // Pacing may have postponed the read by more than `MAX_WAIT`. The lookup would then wait in
+        // vain, so give it no ticket.
         let is_in_time = self.pacing.read_at().is_none_or(|at| at <= now.saturating_add(MAX_WAIT));
         Lookup { owner, refresh: if is_in_time { refresh } else { None } }
     }
@@ -176,16 +184,17 @@ impl Directory {
     /// Records that a peer could not be reached, and starts a read if it is time to check on it.
     pub(super) fn handle_failed_attempt(&mut self, now: Instant, peer: &Peer) {
         if self.suspects.handle_failed_attempt(now, peer) {
-            // A crashed worker falls silent without changing the view's version, so only a read
-            // shows whether the peer still renews.
+            // When a worker crashes, it stops renewing, but the view's version does not change. So
+            // force a read, which is the only way to see whether the peer still renews.
             self.schedule.forget_version();
             self.schedule.handle_possible_change();
         }
     }
 
-    /// Confirms the cache by a renewal's version, or schedules a refresh.
+    /// Confirms the cache if the renewal carries the cached version, and otherwise schedules a
+    /// refresh.
     ///
-    /// Returns the worker's own note as the store has it, if a view has shown it since the previous
+    /// Returns the worker's own note as stored, if a view has listed the note since the previous
     /// renewal and that view is still current.
     pub(super) fn handle_renewal(&mut self, now: Instant, renewed: &Renewed) -> Option<Note> {
         self.pacing.set_workers(renewed.members);
@@ -196,9 +205,9 @@ impl Directory {
             self.schedule.forget_version();
         }
         // While a group moves from one store to another, this worker gets no partitions until the
-        // old store's workers are gone. Until then, its renewals arrive with `revision` set to 0,
-        // which no store sends itself. The owners may still be in the old store, so the new store's
-        // version cannot confirm the cache. Refresh it instead.
+        // workers in the old store are gone. During that time, its renewals arrive with `revision`
+        // set to 0, a value that no store sends. The owners may still be in the old store, so the
+        // version from the new store cannot confirm the cache. Ask for a refresh instead.
         if renewed.revision == 0 {
             self.schedule.handle_possible_change();
         } else {
@@ -218,7 +227,8 @@ impl Directory {
                 self.pacing.handle_short_reply(now);
                 self.schedule.handle_version(now, *version);
             }
-            // The store cannot tell what has changed, so the refresh goes on with a whole read.
+            // The store could not list the changes, so the refresh continues by reading the whole
+            // view.
             ViewReply::Version(_) if matches!(self.asked, Asked::Changes(_)) => {
                 self.pacing.handle_short_reply(now);
                 self.cursor = None;
@@ -232,8 +242,8 @@ impl Directory {
                 self.pacing.set_workers(0);
                 self.schedule.handle_no_group(now);
                 self.suspects.handle_outage();
-                // The store may just have lost its data. The cached owners then keep working, so
-                // forget them only when their leases must have ended.
+                // The store may just have lost its data, in which case the cached owners are still
+                // working. So forget them only once their leases must have expired.
                 if !are_recent {
                     self.owners = CachedOwners::without_group();
                 }
@@ -252,8 +262,8 @@ impl Directory {
         self.schedule.handle_view(now, view.version, view.has_expired());
         let interval_millis = self.interval.as_millis().try_into().unwrap_or(u32::MAX);
         if shows_guards(view, interval_millis) {
-            // The group has moved to another store. The members here are only guards, which serve
-            // no request. So none of them is an owner.
+            // The group has moved to another store. The members listed here are only the guard
+            // leases of the new workers. Guards serve no requests, so do not cache them as owners.
             self.owners = CachedOwners::default();
             self.cursor = None;
         } else {
@@ -265,8 +275,9 @@ impl Directory {
         self.own_note = self.own_note(view).map(|note| (view.version, note));
     }
 
-    /// Ends the refresh with the changes of a group that has this many workers. If they are not
-    /// enough, the refresh goes on with a whole read.
+    /// Applies a partial view, which lists only the changes, and ends the refresh. `workers` is the
+    /// size of the whole group. If the changes are not enough to update the cache, the refresh
+    /// continues by reading the whole view.
     fn handle_changes(&mut self, now: Instant, changes: &View, workers: u32) {
         self.pacing.set_workers(workers);
         self.pacing.handle_short_reply(now);
@@ -283,15 +294,17 @@ impl Directory {
         }
         self.own_note = self.own_note(changes).map(|note| (changes.version, note));
         if self.may_share_address(changes) {
-            // Only a whole view can confirm that, or show that it has ended.
+            // Only a whole view can show whether the address is really shared, or is no longer
+            // shared.
             self.cursor = None;
             self.schedule.forget_version();
             self.schedule.handle_possible_change();
         }
     }
 
-    /// Returns whether the changes suggest a shared address that this reader would report: its
-    /// own, or any if it is a gateway.
+    /// Returns whether the changes suggest that several workers share an address that this
+    /// directory would warn about. A worker warns only about its own address, and a gateway about
+    /// any address.
     fn may_share_address(&self, changes: &View) -> bool {
         match self.local_id() {
             Some(local) => SharedAddress::all_in(changes)
@@ -361,17 +374,23 @@ impl Directory {
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         let next_refresh = self.schedule.poll_timeout().map(|at| at.max(self.pacing.rests_until()));
-        // No further refresh starts before a postponed read has ended the current one.
+        // If pacing has postponed a read, the current refresh is still waiting for it, and the next
+        // refresh cannot start earlier. So the time of that read takes precedence.
         let deadlines = [self.pacing.read_at().or(next_refresh), self.suspects.poll_timeout()];
         deadlines.into_iter().flatten().min()
     }
 
-    /// Returns whether an unchanged version could wrongly confirm that the worker is alone. If it
-    /// then stopped, it would fail requests instead of letting them wait for its successor.
+    /// Returns whether a check of the version could wrongly confirm that the worker is alone. A
+    /// worker that stops while it believes itself alone fails requests, instead of letting them
+    /// wait for its successor.
     ///
-    /// Two kinds of successor do not change the version, so only a read shows them. One is a worker
-    /// that the group refuses for its other parameters. The other is a standby (which waits to
-    /// replace a member) without a note. A large view is too costly to read for that.
+    /// Two kinds of successor do not change the version, so only a read of the view reveals them:
+    ///
+    /// - a worker that the group refuses because its parameters differ;
+    /// - a standby that has published no note.
+    ///
+    /// A large view is too costly to read just for this purpose, so the result is false for large
+    /// groups.
     fn may_overlook_successor(&self) -> bool {
         let is_worker = self.local_id().is_some();
         is_worker && self.owners.is_alone() && self.owners.worker_count() <= SMALL_VIEW

@@ -1,4 +1,4 @@
-//! Decides what the failures of a partition's work and tasks mean for the partition.
+//! Decides whether a partition counts as failing, given the failures of its work and its tasks.
 //!
 //! Load balancing moves a failing partition to another worker, but a move interrupts all of its
 //! tasks. So a partition counts as failing only if its work fails as a whole, or most of its tasks
@@ -34,14 +34,15 @@ pub enum Impact {
     /// The work has stopped, and may succeed on another worker.
     #[default]
     Stopped,
-    /// The work runs despite the failure, and might not start elsewhere. The partition stays.
+    /// The work keeps running despite the failure, and might fail to start on another worker. So
+    /// this failure does not move the partition.
     KeepsRunning,
     /// Any other worker would get the same input, so the failure is no reason to move.
     BadInput,
 }
 
 impl FailedWork {
-    /// Describes the work of a whole partition, which its failure has stopped.
+    /// Creates a failure that concerns a whole partition, with [`Impact::Stopped`].
     pub fn new(partition: u16, streak: Streak, error: String) -> Self {
         Self { partition, task: None, streak, error, impact: Impact::Stopped }
     }
@@ -53,10 +54,13 @@ impl FailedWork {
     }
 }
 
-/// Sums up the failures of one partition, or returns `None` if there are none. The count and the
-/// error are those of the longest streak. The partition stays where it is if the result is
-/// `is_partial` (too little of it fails for a move to help) or `is_running` (a move would interrupt
-/// work that runs).
+/// Summarises the failures of one partition, or returns `None` if there are none. The count and the
+/// error are taken from the longest streak.
+///
+/// The partition is not moved if the result has one of these flags:
+///
+/// - `is_partial`: too little of the partition fails for a move to help.
+/// - `is_running`: a move would interrupt work that is running.
 pub(super) fn summarize(
     now: Instant,
     failures: &[&FailedWork],
@@ -69,21 +73,22 @@ pub(super) fn summarize(
     };
     let mut failing = Failing::new(worst.partition, worst.streak.count(now), error);
 
-    // Bad input would fail on any worker, so it is no reason to move. Of the other streaks, count
-    // those with at least three failures in a row (`PERSISTENT`), or with as many as the longest
-    // streak if that is shorter. Otherwise one persistent failure and the occasional errors of
-    // other tasks could add up to a majority.
+    // Decide which failures count towards a move. Bad input does not, because it would fail on any
+    // worker. Any other streak counts if it has at least three consecutive failures (`PERSISTENT`),
+    // or as many as the longest streak if that is shorter. Without this threshold, one persistent
+    // failure and occasional errors of other tasks could add up to a majority.
     let threshold = failing.count.min(Failing::PERSISTENT);
     let mut counted: Vec<_> = failures.to_vec();
     counted.retain(|work| work.impact != Impact::BadInput && work.streak.count(now) >= threshold);
     failing.is_partial = !affect_whole_partition(&counted, task_count);
-    // The onset is the time from a streak's first failure to its third. After a move, load
-    // balancing must watch the work for longer than that to see whether it fails there too. So take
-    // the longest onset.
+    // A streak's onset is the time from its first failure to its third. After a move, load
+    // balancing must watch the work for longer than that to learn whether it also fails on the new
+    // worker. So use the longest onset.
     failing.onset = counted.iter().map(|work| work.streak.onset()).max().unwrap_or_default();
 
-    // A move would interrupt the work that runs again. So the partition counts as running unless
-    // the stopped work alone affects it as a whole.
+    // Some of the failed work may be running again, and a move would interrupt it. So the partition
+    // counts as running unless the work that is still stopped is enough, by itself, to affect the
+    // whole partition.
     counted.retain(|work| !work.is_running(now));
     failing.is_running = !failing.is_partial && !affect_whole_partition(&counted, task_count);
     Some(failing)

@@ -1,8 +1,9 @@
 //! The worker's interface for owner lookups.
 //!
-//! A request for a key must reach the worker that owns the key's partition. Only the lease can say
-//! that this worker is the owner. For the other workers there is a cache of the store's list of
-//! owners, which may be outdated. A wrong hint is safe, because the receiver checks its own lease.
+//! A request for a key must reach the worker that owns the key's partition. Whether this worker is
+//! the owner is decided only by its lease. Other owners are looked up in a cached copy of the
+//! store's list, which may be outdated. An outdated answer is safe, because the worker that
+//! receives the request checks its own lease.
 
 use super::Worker;
 use super::directory::{Lookup, Peer, Ticket};
@@ -12,9 +13,9 @@ use crate::time::Instant;
 /// The owner of a partition, from [`Worker::owner_of`].
 #[derive(Debug)]
 pub enum Owner {
-    /// This worker. The lookup has begun a hold, which keeps the partition from moving: serve the
-    /// request under it, ask [`may_finish`](Worker::may_finish) before a side effect, and [end
-    /// it](Worker::end_hold).
+    /// This worker owns the partition. The lookup has begun a hold, which keeps the partition from
+    /// moving. Serve the request under this hold, check [`may_finish`](Worker::may_finish) before a
+    /// side effect, and then [end the hold](Worker::end_hold).
     ///
     /// The pattern `Owner::Local(_)` drops the hold without ending it, which delays the partition's
     /// next move by the whole drain timeout.
@@ -25,9 +26,9 @@ pub enum Owner {
     /// The cache is empty, or the partition is between two owners. Retry after
     /// [`Output::OwnersRefreshed`](super::Output::OwnersRefreshed).
     ///
-    /// It is also the answer for a partition that the group does not have, and while the running
-    /// group has another partition count than this worker. [`Worker::cached_owner`] tells these
-    /// cases apart.
+    /// A lookup also returns this if the group has no such partition, or if the running group has a
+    /// different partition count from this worker. Use [`Worker::cached_owner`] to distinguish
+    /// these cases.
     Unknown,
 }
 
@@ -35,8 +36,8 @@ impl Worker {
     /// Returns the owner of a partition, from the lease and a cache. Poll the outputs afterwards,
     /// because a lookup may start a refresh.
     pub fn owner_of(&mut self, now: Instant, partition: u16) -> Owner {
-        // Fill the cache even if this partition is local. The next one may not be, and the store
-        // may be unreachable by then.
+        // Start filling the cache even if this partition is local. The next lookup may be for a
+        // remote partition, and the store may be unreachable by then.
         self.directory.handle_first_use();
         if let Some(hold) = self.begin_hold(now, partition) {
             return Owner::Local(hold);
@@ -45,11 +46,11 @@ impl Worker {
         lookup.owner.map_or(Owner::Unknown, Owner::Remote)
     }
 
-    /// Looks a partition up in the cache alone, so it never names this worker. `count` is the
-    /// number of partitions with which the caller has computed `partition` from its key.
+    /// Looks up a partition's owner in the cache only, so the result is never this worker. `count`
+    /// is the number of partitions that you used to compute `partition` from its key.
     ///
-    /// Unlike [`owner_of`](Self::owner_of), it tells why there is no owner, and whether to wait for
-    /// a refresh. It may start a refresh too.
+    /// Unlike [`owner_of`](Self::owner_of), this method also reports why no owner was found, and
+    /// whether to wait for a refresh. Like `owner_of`, it may start a refresh.
     pub fn cached_owner(&mut self, now: Instant, partition: u32, count: u32) -> Lookup {
         self.now = self.now.max(now);
         self.directory.look_up(self.now, partition, count)
@@ -74,23 +75,28 @@ impl Worker {
         self.directory.has_ended(refresh)
     }
 
-    /// Returns whether the latest refresh showed no other worker that could take a partition. If
-    /// this worker then stops, no new owner will come, so requests should fail instead of waiting
-    /// for one.
+    /// Returns whether the latest refresh showed no other worker that could take a partition.
+    ///
+    /// If this worker stops while it is alone, its partitions get no new owner, so requests should
+    /// fail instead of waiting for one.
     pub fn is_alone(&self) -> bool {
         self.directory.is_alone()
     }
 
-    /// Returns whether a refresh waits to be started. If you look owners up on another thread, ask
-    /// before and after the lookup. Wake the loop that polls the outputs only if the answer has
-    /// turned true.
+    /// Returns whether a refresh has been requested and has not started yet.
+    ///
+    /// If you look up owners on a different thread from the loop that polls the outputs, call this
+    /// before and after each lookup. You need to wake that loop only if the result has changed from
+    /// `false` to `true`.
     pub fn wants_refresh(&self) -> bool {
         self.directory.must_refresh()
     }
 
-    /// Returns whether anybody has looked an owner up, so that the worker keeps its cache current.
-    /// If so, the process routes requests, and may need lookups for a moment after the worker has
-    /// stopped.
+    /// Returns whether the worker keeps its cache of owners current, which it does from the first
+    /// lookup on.
+    ///
+    /// If so, the process is routing requests, and may still need lookups for a moment after the
+    /// worker has stopped.
     pub fn caches_owners(&self) -> bool {
         self.directory.is_in_use()
     }

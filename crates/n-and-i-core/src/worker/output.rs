@@ -18,37 +18,42 @@ pub enum Output {
     /// [`handle_answer`](super::Worker::handle_answer) or
     /// [`handle_failure`](super::Worker::handle_failure).
     Ask(Request),
-    /// Send this view request now, without delaying lease requests. At most two are in flight: one
-    /// for lookups, and one for the rest. Report the result with
+    /// Send this view request now, without delaying lease requests. Report the result with
     /// [`handle_view_reply`](super::Worker::handle_view_reply) or
-    /// [`handle_view_failure`](super::Worker::handle_view_failure).
+    /// [`handle_view_failure`](super::Worker::handle_view_failure). At most two view requests are
+    /// in flight at a time: one for owner lookups, and one for everything else.
     ///
-    /// Do not ignore it. A worker publishes its address and its loads with these requests. Without
-    /// them, nobody can forward requests to the worker, and its whole group stops balancing.
+    /// Do not ignore this output. A worker uses these requests to publish its address and its
+    /// loads. If they are not sent, nobody can forward requests to the worker, and load balancing
+    /// stops for its whole group.
     AskView {
         /// Identifies the request.
         number: u64,
         /// The request.
         request: ViewRequest,
     },
-    /// From now on, [holds can begin](super::Worker::begin_hold) on exactly these partitions. This
-    /// is news, not permission: the lease can expire before you poll again, so start work only
-    /// under a hold.
+    /// From now on, [holds can begin](super::Worker::begin_hold) on exactly these partitions.
+    ///
+    /// This output is only a notification, and does not permit you to start work, because the lease
+    /// can expire before you poll again. Start work only under a hold.
     Own(PartitionSet),
     /// The worker owns nothing, so no hold can begin until the next `Own`.
     ///
-    /// **An expired lease emits no `Revoke`**, and another worker may own the partitions before you
-    /// poll this output. So no output can stop work in time. Long-lived work needs its own hold: it
-    /// stops once [`is_live`](super::Worker::is_live) is false, and asks
+    /// **No `Revoke` is emitted when the lease expires**, and another worker may already own the
+    /// partitions by the time you poll this output. So you cannot rely on any output to stop work
+    /// in time. Instead, give long-lived work its own hold. The work must stop once
+    /// [`is_live`](super::Worker::is_live) is false, and check
     /// [`may_finish`](super::Worker::may_finish) before each side effect.
     Expire(Reason),
-    /// These partitions go to another worker, and each comes with a hold that you must
-    /// [end](super::Worker::end_hold). If some work runs without a hold of its own, stop that work
-    /// first. Otherwise end these holds at once. A hold that you drop, as in a `_ => {}` arm,
-    /// delays the move by the whole drain timeout.
+    /// Partitions are moving to another worker. The output contains one hold for each of them, and
+    /// you must [end](super::Worker::end_hold) these holds.
     ///
-    /// It announces only a planned move. A partition that is lost with an
-    /// [expired](Self::Expire) lease is never revoked, so do not keep work running until `Revoke`.
+    /// If some work runs on a partition without a hold of its own, stop that work before you end
+    /// the hold. Otherwise, end the holds immediately. Dropping a hold, for example in a `_ => {}`
+    /// arm, delays the move by the whole drain timeout.
+    ///
+    /// This output is emitted only for planned moves. A partition that is lost because the lease
+    /// [expires](Self::Expire) is never revoked, so do not rely on `Revoke` to stop your work.
     Revoke(Vec<Hold>),
     /// A refresh of the [cached owners](super::Worker::owner_of) has ended. Retry the lookups that
     /// found none.
@@ -71,9 +76,9 @@ pub enum Diagnostic {
     /// A step in [taking the whole worker out of service](super::Worker::handle_drain), or in
     /// putting it back.
     Drain(DrainStep),
-    /// Holds on revoked partitions have not ended within the drain timeout. The worker releases the
-    /// partitions, and the holds are void. Log it as a warning: the next owner has waited for the
-    /// whole [drain timeout](super::Settings::with_drain_timeout).
+    /// Some holds on revoked partitions did not end within the drain timeout. The worker releases
+    /// the partitions anyway, and the holds become void. Log this as a warning, because the next
+    /// owner has had to wait for the whole [drain timeout](super::Settings::with_drain_timeout).
     ///
     /// Either a job is too slow, or a hold was dropped instead of [ended](super::Worker::end_hold).
     /// The holds in [`Output::Revoke`] and [`Owner::Local`](super::Owner::Local) are easy to
@@ -95,37 +100,42 @@ pub enum Diagnostic {
     /// The number of partitions that stay unowned because of
     /// [limits](super::Settings::with_max_partitions) has changed.
     NoRoom {
-        /// The number in the whole group; 0 once there is room again, or the worker is no longer a
-        /// member. Without a plan, the worker does not know the other members' limits, and assumes
-        /// that they equal its own.
+        /// The number of such partitions in the whole group. It is 0 once there is room again, or
+        /// once this worker is no longer a member.
+        ///
+        /// Without a load-balancing plan, the worker does not know the other members' limits, and
+        /// assumes that they equal its own.
         partitions: u32,
     },
     /// The number of partitions that the worker keeps beyond its share, because they are
     /// [pinned](super::Worker::set_pinned), has changed.
     MovesPostponed {
-        /// The number on this worker; 0 once no move waits any more.
+        /// The number of such partitions on this worker. It is 0 once no move is postponed.
         partitions: u32,
     },
-    /// Several members have published one address, so requests reach the wrong worker. Only a
-    /// worker that looks owners up notices this. A worker reports only its own address, and a
-    /// [gateway](super::Worker::gateway) all. The report is not repeated while the address stays
-    /// shared.
+    /// Several members have published the same address, so requests reach the wrong worker.
+    ///
+    /// Only a worker that looks up owners can detect this. A worker reports only a conflict over
+    /// its own address, whereas a [gateway](super::Worker::gateway) reports all conflicts. The
+    /// report is not repeated while the address stays shared.
     AddressShared {
         /// The address.
         address: String,
         /// How many members have published it.
         workers: usize,
     },
-    /// Another worker has gone on renewing its lease for four intervals, while every attempt to
-    /// reach it [has failed](super::Worker::record_unreachable). It keeps its partitions, so
-    /// requests for them fail until somebody repairs its address or the network. Log it as a
-    /// warning.
+    /// Another worker has kept renewing its lease for four intervals, while every attempt to reach
+    /// it [has failed](super::Worker::record_unreachable).
+    ///
+    /// That worker keeps its partitions, so requests for them fail until its address or the network
+    /// is fixed. Log this as a warning.
     PeerUnreachable {
         /// The peer, which has an address.
         peer: Peer,
     },
-    /// Ends a [`PeerUnreachable`](Self::PeerUnreachable). The peer has answered, or has left or
-    /// stopped renewing its lease, or nobody has tried to reach it for twelve intervals.
+    /// Withdraws an earlier [`PeerUnreachable`](Self::PeerUnreachable). This happens when the peer
+    /// answers, leaves or stops renewing its lease, or when nobody has tried to reach it for twelve
+    /// intervals.
     PeerNoLongerUnreachable {
         /// The peer.
         peer: Peer,
@@ -136,11 +146,11 @@ pub enum Diagnostic {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Purpose {
-    /// It publishes the address of a worker that has one, together with any loads and failures.
+    /// Publishing the worker's address, together with any loads and failures.
     Address,
-    /// It reads or writes the plan, reads what planning needs, or publishes the loads and failures
-    /// of a worker without an address.
+    /// Load balancing: reading or writing the plan, or reading the data needed to compute it. For a
+    /// worker without an address, this also covers publishing its loads and failures.
     Placement,
-    /// It refreshes the cached owners.
+    /// Refreshing the cached owners.
     Lookup,
 }

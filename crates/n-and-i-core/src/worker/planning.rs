@@ -1,9 +1,11 @@
 //! Decides when to compute a plan for load balancing, the worker's only slow step.
 //!
-//! `poll_output` runs the computation, unless the caller takes it first to run it outside its lock.
-//! Its input is the view. The computation could delay a renewal of the lease. So in a large group
-//! it waits until there is time before the lease's next deadline, or at most until the next renewal
-//! has completed.
+//! A plan is computed from a view. `poll_output` runs the computation, unless the caller has taken
+//! it with `take_planning` to run it outside its lock.
+//!
+//! In a large group, the computation takes long enough to delay a renewal of the lease. So it is
+//! postponed until there is enough time before the lease's next deadline, but at most until the
+//! next renewal has completed.
 
 use core::time::Duration;
 
@@ -20,18 +22,21 @@ const SMALL_GROUP_WORKERS: usize = 64;
 const SMALL_GROUP_PARTITIONS: u32 = 1_024;
 
 impl Worker {
-    /// Takes the planning job that [`poll_output`](Self::poll_output) would otherwise run in place.
-    /// Returns `None` if there is none, or if it must wait for a renewal.
+    /// Takes the pending computation of a load-balancing plan, which
+    /// [`poll_output`](Self::poll_output) would otherwise run inline. Returns `None` if no
+    /// computation is pending, or if it must wait until the lease has been renewed.
     ///
-    /// Planning for a large group takes milliseconds. If jobs on other threads share the worker's
-    /// lock, call this before each `poll_output`. [Run](Planning::run) the job without the lock,
-    /// and pass its result to [`handle_planned`](Self::handle_planned). Until then the worker keeps
-    /// its lease, but publishes nothing and reads no new plan.
+    /// Planning for a large group takes milliseconds, which matters if jobs on other threads share
+    /// the worker's lock. In that case, call this method before each `poll_output`,
+    /// [run](Planning::run) the computation without holding the lock, and pass the result to
+    /// [`handle_planned`](Self::handle_planned). Until you do, the worker keeps its lease, but
+    /// publishes nothing and reads no new plan.
     #[must_use = "run the job, and pass its result to `handle_planned`"]
     pub fn take_planning(&mut self) -> Option<Planning> {
         let unplanned = self.views.unplanned.as_ref()?;
-        // Planning for a large group waits for a renewal that it could delay. A small group plans
-        // too quickly for that, and waiting would only delay the moves that depend on the plan.
+        // In a large group, planning could delay an imminent renewal, so let the renewal go first.
+        // In a small group, planning is too quick to matter, and waiting would only delay the moves
+        // that depend on the plan.
         if is_large(&unplanned.view) && !unplanned.has_seen_renewal && !self.has_time_to_plan() {
             return None;
         }

@@ -1,9 +1,9 @@
 //! The worker's interface for code that forwards requests to other workers: this worker's id, and
 //! which peers cannot be reached.
 //!
-//! That code records the outcome of each attempt here. The [directory](super::directory) keeps the
-//! peers whose latest attempt has failed as `suspects`, and decides when one of them runs at an
-//! unreachable address.
+//! The forwarding code records the outcome of each attempt here. The [directory](super::directory)
+//! keeps the peers that the latest attempt failed to reach as `suspects`, and decides whether such
+//! a peer is running at an unreachable address.
 
 use super::Worker;
 use super::directory::Peer;
@@ -11,36 +11,39 @@ use crate::time::Instant;
 use crate::worker_id::WorkerId;
 
 impl Worker {
-    /// Returns the id under which other workers' lookups [name this worker](Peer::id), or `None`
-    /// for a [gateway](Self::gateway).
+    /// Returns this worker's id, which other workers see as [`Peer::id`] in their lookups. Returns
+    /// `None` for a [gateway](Self::gateway).
     pub fn id(&self) -> Option<WorkerId> {
         self.directory.local_id()
     }
 
-    /// Records that a request could not be delivered to a peer: no connection to its address came
-    /// about, or another worker answered there. Poll the outputs afterwards, because the worker may
-    /// ask the store whether the peer is still alive.
+    /// Records that a request could not be delivered to a peer, because connecting to its address
+    /// failed or a different worker answered there. Poll the outputs afterwards, because the worker
+    /// may ask the store whether the peer is still alive.
     ///
-    /// Record every such attempt. A peer that has crashed soon loses its partitions, and is not
-    /// reported. One that keeps renewing its lease at an unreachable address is reported as
-    /// [`PeerUnreachable`](super::Diagnostic::PeerUnreachable).
+    /// Record every such failure. A peer that has crashed is not reported, because it soon loses
+    /// its partitions. A peer that keeps renewing its lease at an unreachable address is reported
+    /// as [`PeerUnreachable`](super::Diagnostic::PeerUnreachable).
     pub fn record_unreachable(&mut self, now: Instant, peer: &Peer) {
         self.now = self.now.max(now);
         self.directory.handle_failed_attempt(self.now, peer);
     }
 
-    /// Records that a peer has answered at its address, whatever the answer was. Returns whether
-    /// the peer had been reported as unreachable. An output then takes that back, so wake the loop
-    /// that polls.
+    /// Records that a peer has answered at its address, whatever the answer was.
+    ///
+    /// Returns `true` if the peer had been reported as unreachable. In that case, the worker has
+    /// queued a diagnostic that withdraws the report, so wake the loop that polls the outputs.
     pub fn record_reachable(&mut self, peer: &Peer) -> bool {
         let was_unreachable = self.directory.suspects.handle_answer(peer);
         self.report_reachability();
         was_unreachable
     }
 
-    /// Returns whether the worker remembers a peer whose latest attempt has failed. While it is
-    /// false, [`record_reachable`](Self::record_reachable) does nothing. So a caller that keeps a
-    /// copy of this flag outside its lock need not lock the worker for each successful request.
+    /// Returns whether the worker remembers any peer that the latest attempt failed to reach.
+    ///
+    /// While this is false, [`record_reachable`](Self::record_reachable) does nothing. So if you
+    /// keep a copy of this flag outside the worker's lock, you can avoid taking the lock for every
+    /// successful request.
     pub fn has_failed_attempts(&self) -> bool {
         !self.directory.suspects.is_empty()
     }

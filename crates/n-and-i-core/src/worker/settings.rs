@@ -19,8 +19,8 @@ pub struct Settings {
     /// The worker's relative capacity, or `None` without load balancing.
     pub(super) weight: Option<NonZeroU32>,
     pub(super) max_partitions: Option<NonZeroU32>,
-    /// The argument of `with_announced_stop`. Without one, a worker announces its stop if it has an
-    /// address.
+    /// The value passed to `with_announced_stop`. If `None`, the worker announces its stop if it
+    /// has an address.
     announces_stop: Option<bool>,
 }
 
@@ -39,9 +39,11 @@ impl Settings {
         }
     }
 
-    /// Sets how long a new worker waits for a member to leave, before it joins as an additional
-    /// one. If it replaces a member, as in a rolling update, no other partition moves. The default
-    /// is 1.5 intervals.
+    /// Sets how long a new worker waits to replace a leaving member, before it joins as an
+    /// additional member. The default is 1.5 intervals.
+    ///
+    /// If the new worker replaces a member, as in a rolling update, only that member's partitions
+    /// move.
     #[must_use]
     pub fn with_standby(self, standby: Duration) -> Self {
         Self { standby, ..self }
@@ -68,18 +70,20 @@ impl Settings {
         Self { weight: Some(weight), ..self }
     }
 
-    /// Limits how many partitions the worker owns at once. Those that nobody has room for stay
-    /// unowned, which it [reports](super::Diagnostic::NoRoom).
+    /// Limits how many partitions the worker owns at once. If no member has room for a partition,
+    /// that partition stays unowned, and the worker [reports](super::Diagnostic::NoRoom) the
+    /// shortage.
     #[must_use]
     pub fn with_max_partitions(self, max: NonZeroU32) -> Self {
         Self { max_partitions: Some(max), ..self }
     }
 
-    /// Sets whether a graceful shutdown is
-    /// [announced](crate::partitions::Machine::handle_announced_leave): the worker keeps working
-    /// for a moment, until the others are ready to take its partitions. That shortens the time in
-    /// which requests find no owner, so the default is `true` for a worker with an address, and
-    /// `false` otherwise.
+    /// Sets whether the worker [announces](crate::partitions::Machine::handle_announced_leave) a
+    /// graceful shutdown. The default is `true` for a worker with an address, and `false`
+    /// otherwise.
+    ///
+    /// A worker that announces its shutdown keeps working for a moment, until the other workers are
+    /// ready to take its partitions. That shortens the time during which requests find no owner.
     #[must_use]
     pub fn with_announced_stop(self, announces: bool) -> Self {
         Self { announces_stop: Some(announces), ..self }
@@ -89,9 +93,11 @@ impl Settings {
         self.announces_stop.unwrap_or(self.address.is_some())
     }
 
-    /// Sets the address that [lookups](super::Worker::owner_of) of other workers return for this
-    /// one. A worker with an address asks the store more often while partitions move to it, because
-    /// requests wait for those partitions.
+    /// Sets this worker's address, which other workers get from their
+    /// [lookups](super::Worker::owner_of).
+    ///
+    /// A worker with an address polls the store more often while partitions are moving to it,
+    /// because requests are waiting for those partitions.
     ///
     /// # Errors
     /// Unless the address has 1 to 255 bytes and no control characters.

@@ -4,10 +4,13 @@
 //! latest one wins. A command only sets the intent. [`Steering::apply`] then moves the lease
 //! machine towards it step by step, so commands may follow each other at any speed.
 //!
-//! A drain that is not forced must not stop all work. It is refused if the worker knows that it is
-//! the only member. Two workers can still drain at once, each counting on the other, so the drain
-//! is also cancelled if it [turns out](last_worker) to have left no member. An operator's drain
-//! always counts as forced here, because the command line makes its own check.
+//! A drain that is not forced must not stop all work in the group, so it is refused if the worker
+//! knows that it is the only member. Two workers can still drain at the same time, each expecting
+//! the other to take over. So an unforced drain is also cancelled if it [turns out](last_worker) to
+//! have left the group without a member.
+//!
+//! An operator's drain always counts as forced here, because the command-line tool makes its own
+//! check.
 
 mod last_worker;
 
@@ -22,8 +25,8 @@ use last_worker::LastWorkerCheck;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum DrainStep {
-    /// The drain has begun. A worker with partitions and with other members to take them announces
-    /// the drain first, and revokes its partitions a moment later.
+    /// The drain has begun. If the worker has partitions and there are other members to take them,
+    /// it first announces the drain, and revokes the partitions a moment later.
     Started,
     /// All partitions are released, because their jobs have ended or the drain timeout has passed.
     Completed,
@@ -65,9 +68,9 @@ pub(super) struct Steering {
     progress: DrainProgress,
     /// Whether a graceful shutdown has begun.
     is_stopping: bool,
-    /// The stamp, or id, of the operator's command that was obeyed last. The store repeats that
-    /// command with every renewal. Obeying it only once lets the process override it with a later
-    /// command of its own.
+    /// The stamp (the id) of the operator's command that was last obeyed. The store repeats that
+    /// command with every renewal. The worker obeys it only once, so that the process can override
+    /// it with a later command of its own.
     obeyed: u64,
     /// Whether the latest renewal counted exactly one member, which need not be this worker. It is
     /// false while the store recovers from data loss (`Renewed::is_filling`), because not all
@@ -126,16 +129,16 @@ impl Steering {
         if is_forced {
             self.intent = DrainIntent::Drain;
         } else if !self.wants_drain() {
-            // `is_alone` says that the group has one member. If this worker owns partitions, it is
-            // that member. Any other worker, such as a new worker that waits to join, stops no work
-            // by draining.
+            // `is_alone` only says that the group has exactly one member. This worker is that
+            // member if it owns partitions. Otherwise it may be a standby, for example, and
+            // draining it stops no work.
             if self.is_alone && machine.lease().is_some() {
                 return Err(DrainError::LastWorker);
             }
             self.intent = DrainIntent::DrainUnlessLast;
-            // Each drain needs a new check for the last worker. `apply` normally begins it. But
-            // after a drain, a resume and this drain with no `apply` between the last two, it sees
-            // only one drain. So begin the check here too.
+            // Each drain needs a new last-worker check, which `apply` normally starts. But if a
+            // draining worker is resumed and drained again before `apply` runs, `apply` sees one
+            // continuous drain and starts no new check. So start the check here too.
             self.last_worker = LastWorkerCheck::Unannounced;
         }
         Ok(())
@@ -150,15 +153,16 @@ impl Steering {
         self.is_stopping = true;
     }
 
-    /// Tells the check for the last worker what an outgoing lease request `says`, such as that the
-    /// worker stays or leaves. The check waits for the answer to the request that announces the
-    /// drain.
+    /// Passes the intent of an outgoing lease request, such as staying or leaving, to the
+    /// last-worker check. The check needs it to recognise the request that announces the drain,
+    /// whose answer it waits for.
     pub(super) fn handle_request(&mut self, says: Says) {
         self.last_worker.handle_request(says);
     }
 
-    /// Applies the member count and the operator's command of a renewal. If an unforced drain has
-    /// left no member, cancels it and returns [`DrainStep::Cancelled`].
+    /// Applies the member count and the operator's command that a renewal carries. If an unforced
+    /// drain has left the group without a member, cancels the drain and returns
+    /// [`DrainStep::Cancelled`].
     pub(super) fn handle_renewal(
         &mut self,
         now: Instant,

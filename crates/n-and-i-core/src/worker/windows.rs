@@ -1,9 +1,11 @@
 //! Deadlines for work that covers all of the worker's partitions, such as one query over them.
 //!
-//! A job on one partition takes a hold, which has its own deadline. Work on all partitions starts
-//! again whenever the set changes, and its previous run needs a single deadline by which to finish.
-//! That is the end of its drain window. The window is computed from the same drain timeouts as the
-//! holds' deadlines, so it closes before the worker releases a partition on its own.
+//! A job on one partition takes a hold, which has its own deadline. Work that covers all partitions
+//! is instead restarted whenever the set of partitions changes. Its previous run then needs a
+//! single deadline by which to finish: the end of its *drain window*.
+//!
+//! The window is computed from the same drain timeouts as the deadlines of holds. So it closes
+//! before the worker releases a partition because that partition's drain timeout has passed.
 
 use core::time::Duration;
 
@@ -15,7 +17,8 @@ use crate::time::Instant;
 #[derive(Clone, Debug)]
 pub struct Assignment {
     lease: Lease,
-    /// How often the worker's lease had expired until that moment, to detect a later expiry.
+    /// How many times the worker's lease had expired when the assignment was read. Used to detect a
+    /// later expiry.
     expiries: u64,
 }
 
@@ -38,26 +41,30 @@ pub struct DrainWindow {
 }
 
 impl Worker {
-    /// Returns what the worker owns, or `None` if it owns nothing. It is for work that covers all
-    /// partitions at once. A job on one partition needs only a [hold](Self::begin_hold).
+    /// Returns the partitions that the worker owns, or `None` if it owns none.
     ///
-    /// Read it whenever you have polled the outputs, and start work only before [`Lease::ends`].
-    /// When its partitions change, [open a drain window](Self::open_drain_window) for the running
-    /// work.
+    /// Use this for work that covers all partitions at once. A job on one partition needs only a
+    /// [hold](Self::begin_hold).
+    ///
+    /// Read the assignment each time you have polled the outputs, and start work only before
+    /// [`Lease::ends`]. When the set of partitions changes, [open a drain
+    /// window](Self::open_drain_window) for the work that is still running.
     pub fn assignment(&self) -> Option<Assignment> {
         let lease = self.machine.lease()?;
         Some(Assignment { lease, expiries: self.holds.expiries })
     }
 
-    /// Gives the work under an outdated assignment at most `timeout` to finish. The [drain
-    /// timeout](super::Settings::with_drain_timeout) is the upper limit. The window closes sooner
-    /// if the drain timeout of one of the assignment's partitions is running already, and at once
-    /// if the worker has lost one.
+    /// Opens a window in which the work under an outdated assignment may finish.
     ///
-    /// Call it before you send the next lease request, whose answer could grant a released
-    /// partition again and so hide that it was lost. Keep the holds of
-    /// [`Output::Revoke`](super::Output::Revoke) until the work has ended or the window has closed,
-    /// because the window itself keeps no partition from moving.
+    /// The window lasts for `timeout` or the [drain timeout](super::Settings::with_drain_timeout),
+    /// whichever is shorter. It closes sooner if the drain timeout of one of the assignment's
+    /// partitions has already started, and immediately if the worker has lost one of them.
+    ///
+    /// Call this before you send the next lease request. The answer to that request could grant a
+    /// released partition again, which would hide the fact that the worker had lost it.
+    ///
+    /// The window itself does not keep any partition from moving. So keep the holds from
+    /// [`Output::Revoke`](super::Output::Revoke) until the work has ended or the window has closed.
     #[must_use]
     pub fn open_drain_window(
         &self,
@@ -70,8 +77,8 @@ impl Worker {
         DrainWindow { expiries: outdated.expiries, limit }
     }
 
-    /// Returns when a drain window closes, as things stand. An input can move the time either way.
-    /// Once the lease has expired, the window stays closed.
+    /// Returns when a drain window closes, given the worker's current state. An input can move that
+    /// time earlier or later. Once the lease has expired, the window stays closed.
     #[must_use]
     pub fn drain_window_deadline(&self, window: DrainWindow) -> Instant {
         // After an expiry, another worker may have owned the partitions. A later lease must not

@@ -1,9 +1,10 @@
-//! Notices an address that several workers share. It checks each view that is read for lookups.
+//! Detects that several workers have published the same address, by checking each view that is read
+//! for lookups.
 //!
-//! Requests for one of those workers reach the other, so this is worth a warning. But a restarted
-//! worker shares its address with its crashed predecessor until the store evicts that. So a shared
-//! address is reported only once a restart cannot explain it. Until then, a later read is
-//! scheduled.
+//! A shared address deserves a warning, because requests for one worker reach another. But it can
+//! also be harmless: a restarted worker shares its address with its crashed predecessor until the
+//! store evicts the predecessor. So a shared address is reported only once a restart can no longer
+//! explain it. Until then, another read is scheduled to check again.
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::string::String;
@@ -15,21 +16,24 @@ use crate::time::Instant;
 use crate::worker::{Diagnostic, GATEWAY_ID};
 use crate::worker_id::WorkerId;
 
-/// Whether a shared address needs another look, or a warning.
+/// Tracks the shared addresses that must be checked again, and those that have been reported.
 #[derive(Default, Debug)]
 pub(super) struct AddressConflicts {
     /// When to read the view again, because a restart could still explain a shared address.
     recheck_at: Option<Instant>,
-    /// The addresses that have had their warning, for as long as they stay shared.
+    /// The addresses that have already been reported. Each stays in the set for as long as it is
+    /// shared.
     reported: BTreeSet<String>,
     /// The warnings, until they are polled.
     pending: VecDeque<Diagnostic>,
 }
 
 impl AddressConflicts {
-    /// Looks for shared addresses in a view. For each new one, queues a warning or schedules
-    /// another read. A worker reports only its own address. A gateway, which only looks owners up,
-    /// has none, and reports all.
+    /// Looks for shared addresses in a view. For each one that has not been reported yet, queues a
+    /// warning or schedules another read.
+    ///
+    /// A worker reports only conflicts over its own address. A gateway has no address, and reports
+    /// all conflicts.
     pub(super) fn handle_view(&mut self, now: Instant, view: &View, local: WorkerId) {
         let mut shared = SharedAddress::all_in(view);
         if local != GATEWAY_ID {
@@ -39,8 +43,8 @@ impl AddressConflicts {
         // Forget a conflict that has been repaired, so that it is reported again if it comes back.
         self.reported.retain(|address| shared.iter().any(|conflict| conflict.address == *address));
         shared.retain(|conflict| !self.reported.contains(&conflict.address));
-        // A conflict is confirmed once two of its workers have run side by side for longer than a
-        // crashed one could still look alive.
+        // A conflict is confirmed once two of the workers involved have run side by side for longer
+        // than a crashed worker could still appear to be alive.
         for conflict in shared.iter().filter(|conflict| conflict.is_confirmed) {
             self.reported.insert(conflict.address.clone());
             self.pending.push_back(Diagnostic::AddressShared {

@@ -1,10 +1,14 @@
 //! Lets the readers of a large group fetch only what has changed (rule 20 of
 //! [`crate::rules::partitions`]).
 //!
-//! If every worker read the whole view after a change, the store's work would grow with the square
-//! of the group. But a partition changes its owner in only two ways. It becomes free, and every
-//! reply lists the free partitions. Or it is granted, which gives its new owner a fencing token
-//! above all earlier ones. So a reader needs only the workers with a token above the one it knows.
+//! If every worker read the whole view after each change, the load on the store would grow with the
+//! square of the group's size. That is unnecessary, because a partition's owner changes in only two
+//! ways:
+//!
+//! - The partition becomes free. Every reply lists all free partitions.
+//! - The partition is granted, which gives its new owner a fencing token above all earlier ones.
+//!
+//! So a reader only needs to fetch the workers whose token is above that of its previous read.
 
 use alloc::vec::Vec;
 
@@ -13,7 +17,8 @@ use crate::partitions::{Era, PartitionSet, View, ViewRequest, WorkerView};
 use crate::placement::Note;
 use crate::worker_id::WorkerId;
 
-/// The most workers that a request names for one reason.
+/// The limit on the workers that a request asks for by id. It applies separately to suspects and to
+/// owners without an address.
 pub(super) const MAX_NAMED: usize = 32;
 
 /// The point in the group's history up to which the cached owners are complete.
@@ -22,18 +27,20 @@ pub(super) struct Cursor {
     era: Era,
     token: i64,
     free: PartitionSet,
-    /// The owners that have published no address yet. Publishing raises no token, so each request
-    /// names them.
+    /// The owners that have not published an address yet. Publishing an address does not raise a
+    /// worker's token, so it would not appear among the changes. Each request therefore asks for
+    /// these workers by id.
     unaddressed: Vec<WorkerId>,
 }
 
 impl Cursor {
-    /// Returns the cursor after a whole or partial view of a group with this many workers, or
-    /// `None` if the next read must be a whole one.
+    /// Returns the cursor from which to continue after this whole or partial view, or `None` if the
+    /// next read must fetch the whole view. `workers` is the size of the group.
     pub(super) fn after(view: &View, workers: u32) -> Option<Self> {
         // Only a whole view shows whether any worker is left to take partitions over.
         let may_be_deserted = view.has_expired() || view.free.len() == view.terms.partitions;
-        // After data loss, workers claim their partitions without getting a new token.
+        // `unknown` is not empty after data loss. Workers then claim their partitions back without
+        // getting a new token, so the changes would not list them.
         if workers <= SMALL_GROUP || may_be_deserted || !view.unknown.is_empty() {
             return None;
         }
@@ -54,8 +61,11 @@ impl Cursor {
         ViewRequest::ReadChanges { era: self.era, token: self.token, workers }
     }
 
-    /// Returns whether the changes account for every partition that was free. A rollback of the
-    /// store, or a late claim after data loss, takes a free partition without a new token.
+    /// Returns whether the changes account for every partition that was free at the cursor: each
+    /// must still be free, or belong to a listed worker.
+    ///
+    /// This can fail after a rollback of the store, or a late claim after data loss. Both give a
+    /// free partition an owner without raising that owner's token.
     pub(super) fn is_continued_by(&self, changes: &View) -> bool {
         let mut missing = self.free.difference(&changes.free);
         for worker in &changes.workers {

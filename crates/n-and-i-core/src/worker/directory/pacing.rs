@@ -1,9 +1,10 @@
 //! Keeps the readers of a large group from overloading the store (rule 19 of
 //! [`crate::rules::partitions`]).
 //!
-//! All readers learn of a change at about the same time, and their requests queue up in front of
-//! the renewals. No reader can see the others. So each one measures the store, and assumes that
-//! every worker of the group is about to do as it does.
+//! All readers of the view learn of a change at about the same time, so their requests queue up in
+//! the store and delay the renewals. The readers cannot coordinate with each other. Instead, each
+//! reader measures how long the store takes to answer, and delays its own requests on the
+//! assumption that every worker in the group is about to send the same ones.
 
 use core::time::Duration;
 
@@ -12,19 +13,21 @@ use crate::partitions::pace::RoundTrips;
 use crate::time::Instant;
 use crate::worker_id::WorkerId;
 
-/// A group of up to this many workers is not paced, and always reads its whole view. All its reads
-/// together are cheap.
+/// A group of up to this many workers is not paced, and always reads the whole view. That is cheap
+/// even if all its workers read at once.
 pub(super) const SMALL_GROUP: u32 = 32;
 /// The longest time over which the group's reads are spread, in intervals.
 const MAX_SPREAD_INTERVALS: u32 = 12;
-/// How many times the usual timeout a read of a large view may take. The store has done most of
-/// the work for a read that is late, so giving up and starting over would only add to its load.
+/// The timeout for reading a large view, as a multiple of the usual timeout. By the time a read is
+/// late, the store has done most of the work for it, so cancelling and retrying it would only add
+/// to the store's load.
 const READ_TIMEOUTS: u32 = 12;
-/// The most that a reader believes a read to cost for each worker, until it has timed a second one.
-/// Redis and PostgreSQL take about half of this. A first read often includes opening a connection,
-/// or waiting behind the first reads of others.
+/// Caps the estimated cost of a read, per listed worker, until a second read has been timed. The
+/// first read is often misleadingly slow, because it includes opening a connection or waiting
+/// behind the first reads of other workers. Redis and PostgreSQL take about half of this time.
 const MAX_UNCONFIRMED_COST: Duration = Duration::from_micros(30);
-/// 2³² divided by the golden ratio. Adding it over and over visits all of `u32` evenly.
+/// 2³² divided by the golden ratio. Adding it repeatedly, with wrapping, gives values that are
+/// spread evenly over the range of `u32`.
 const GOLDEN_STEP: u32 = 0x9e37_79b9;
 
 /// When the next request may be sent.
@@ -33,23 +36,27 @@ pub(super) struct Pacing {
     interval: Duration,
     /// The size of the group, by the latest view or renewal.
     workers: u32,
-    /// This reader's place among the group's next reads, as a fraction of 2³². It changes with
-    /// each read, so that no reader is always the last.
+    /// This reader's position in the period over which the group's reads are spread, as a fraction
+    /// of 2³². It changes with each read, so that no reader is always last.
     turn: u32,
     /// When the request in flight was sent.
     sent_at: Instant,
     /// How long the latest requests took, of any kind.
     round_trips: RoundTrips,
-    /// The shortest round trip so far, which is spent on the network and not in the store.
+    /// The shortest round trip so far, taken as the time that a request spends on the network
+    /// rather than in the store.
     network_time: Option<Duration>,
-    /// The least time that a read of the whole view has taken for each listed worker. A slower read
-    /// has waited for the network or in a queue, which says nothing about its cost.
+    /// The duration of the fastest read of the whole view so far, per listed worker. The minimum is
+    /// used because slower reads include time on the network or in a queue, which is not part of
+    /// their cost to the store.
     time_per_worker: Duration,
-    /// The estimate of how long such a read keeps the store busy; zero before the first.
+    /// The estimated time for which a read of the whole view keeps the store busy. Zero before the
+    /// first read.
     read_cost: Duration,
-    /// How many such reads there were, up to two.
+    /// How many reads of the whole view have been timed, saturating at two.
     reads: u8,
-    /// Until when no refresh starts, because the store is slow.
+    /// The end of the pause after the latest request. No refresh starts before it, to relieve a
+    /// slow store.
     rests_until: Instant,
     /// When the postponed read of the whole view is due.
     read_at: Option<Instant>,
@@ -87,7 +94,7 @@ impl Pacing {
         self.read_at
     }
 
-    /// Returns the least time to allow for a read.
+    /// Returns the minimum timeout for a read of the whole view.
     pub(super) fn read_timeout(&self) -> Duration {
         let usual = request_timeout(self.interval);
         if self.is_large() { READ_TIMEOUTS * usual } else { usual }
@@ -123,18 +130,20 @@ impl Pacing {
         self.time_per_worker = self.time_per_worker.min(elapsed / workers.max(1));
         let quickest = self.time_per_worker * workers;
         let by_quickest_read = quickest.saturating_sub(self.network_time.unwrap_or_default());
-        // A reader may never have timed a quick read: its first one waited behind those of others,
-        // and the next fell into a spell of latency. That spell has slowed the requests just before
-        // this read too, so subtract their round trip. This estimate is too low if those requests
-        // waited in a queue that was gone by the read, so it counts only until the next read.
+        // Even the quickest read may overstate the cost: the first read may have queued behind
+        // those of other workers, and the next may have coincided with high latency. Such latency
+        // also slows the requests just before the read, so a second estimate subtracts their round
+        // trip from this read. That estimate is too low if those requests waited in a queue that
+        // had cleared by the time of the read, so it is used only until the next read.
         let by_this_read = elapsed.saturating_sub(self.round_trips.shorter());
         self.read_cost = by_quickest_read.min(by_this_read);
         self.reads = (self.reads + 1).min(2);
         self.handle_end(now);
     }
 
-    /// Records that the request has ended, in whatever way, and starts the rest after it. With a
-    /// rest of four round trips, few readers have a request in the store's queue at a time.
+    /// Records that the request has ended, successfully or not. In a large group, also starts a
+    /// pause of four round trips, so that only a few readers have a request in the store's queue at
+    /// any time.
     pub(super) fn handle_end(&mut self, now: Instant) {
         self.round_trips.record(now.saturating_duration_since(self.sent_at));
         if self.is_large() {
@@ -143,10 +152,12 @@ impl Pacing {
         }
     }
 
-    /// Returns the time over which the group's reads are spread: four times what they take
-    /// together. A reader waits half of that on average, so even endless changes leave half of the
-    /// store to the renewals. The first read is never postponed, because a reader without any view
-    /// can serve no request.
+    /// Returns the period over which the group's reads are spread: four times their total cost to
+    /// the store.
+    ///
+    /// On average, a reader waits for half of this period. So even if the view never stops
+    /// changing, the reads take only half of the store's time, and leave the rest for renewals. The
+    /// first read is never postponed, because a reader without a view cannot serve any request.
     fn spread(&self) -> Duration {
         if !self.is_large() {
             return Duration::ZERO;

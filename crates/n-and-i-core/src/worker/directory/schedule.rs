@@ -1,12 +1,14 @@
 //! Decides when to read the view for the cache of owners.
 //!
-//! Lookups need current owners, but a view is large, and every process that looks owners up reads
-//! it from one store. So a refresh first asks only for the view's version, and reads the view if
-//! that has changed. One request is in flight at a time. The answer to a renewal of the worker's
-//! lease carries the version too, so a member of a stable group needs no refresh at all.
+//! Lookups need to know the current owners. But a view is large, and all processes that look up
+//! owners read it from the same store. So a refresh first asks only for the view's version, and
+//! reads the view if the version has changed. Only one request is in flight at a time. The answer
+//! to each renewal of the worker's lease also carries the version, so a member of a stable group
+//! needs no refresh at all.
 //!
-//! The version also stays the same when all workers crash. So an unchanged version is *trusted*
-//! only for a while after a read or a renewal has shown that the group is alive.
+//! An unchanged version does not prove that the owners are alive, because it also stays the same
+//! when all workers crash. So it is *trusted* only for a limited time after a read or a renewal has
+//! shown that the group is alive.
 //!
 //! | input | request |
 //! |---|---|
@@ -17,9 +19,9 @@
 //! A pause follows each refresh. It is shorter while [partitions move](changes), and longer after
 //! failures.
 //!
-//! A request times out after half an interval, or after a second if that is longer. A large view
-//! can be slow to read, so a read gets twice the time that the previous read took, up to four times
-//! the usual timeout.
+//! A request times out after half an interval or one second, whichever is longer. A large view can
+//! be slow to read, so the timeout of a read is extended to twice the duration of the previous
+//! read, up to four times the usual timeout.
 
 mod changes;
 
@@ -32,13 +34,15 @@ use changes::ChangeDetector;
 
 /// How long a lookup should wait for a refresh of the cached owners.
 pub const MAX_WAIT: Duration = Duration::from_secs(1);
-/// Caps the usual pause between two refreshes, so that a refresh that a lookup waits for starts
-/// well within [`MAX_WAIT`]. After failures the pause can be longer, but then no lookup waits.
+/// The upper limit of the usual pause between two refreshes. A lookup may be waiting for the next
+/// refresh, which must therefore start well within [`MAX_WAIT`]. The pause can be longer after
+/// failures, but lookups do not wait then.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
-/// How often the pause doubles while refreshes fail.
+/// The maximum number of times that the pause doubles while refreshes keep failing.
 const MAX_DOUBLINGS: u32 = 2;
-/// For how many intervals after a read or a renewal an unchanged version confirms the cache. A
-/// group without any request expires after the same time, and only a read shows that.
+/// For how many intervals after a read or a renewal an unchanged version is enough to confirm the
+/// cache. A group expires if its workers send no request for this long, and only a read shows that
+/// it has expired.
 const TRUSTED_INTERVALS: u32 = 6;
 
 /// Returns how long a view request may normally take.
@@ -84,8 +88,8 @@ pub(super) struct RefreshSchedule {
     /// Without a version, the next refresh reads the view.
     version: Option<ViewVersion>,
     confirmed_at: Option<Instant>,
-    /// One lease after the store last showed the group. If the store loses its data, the cached
-    /// owners may keep working until then.
+    /// The last time that the store showed the group, plus the duration of a lease. If the store
+    /// loses its data, the cached owners may keep working until then.
     leased_until: Instant,
     /// Until when an unchanged version confirms the cache.
     trusted_until: Instant,
@@ -135,8 +139,8 @@ impl RefreshSchedule {
         now < self.leased_until
     }
 
-    /// Returns how long the request in flight may take. A large view can be slow, so a read gets
-    /// twice the time of the previous one, within limits.
+    /// Returns the timeout of the request in flight. A large view can be slow to read, so a read is
+    /// allowed twice as long as the previous read took, within limits.
     pub(super) fn timeout(&self) -> Duration {
         let usual = request_timeout(self.interval);
         if self.read_since.is_some() { (2 * self.read_time).clamp(usual, 4 * usual) } else { usual }
@@ -153,8 +157,9 @@ impl RefreshSchedule {
 
     /// Asks for a refresh if a lookup has found no owner, or the cache is half an interval old.
     ///
-    /// Returns a ticket if the caller should wait for that refresh, because the cache is missing or
-    /// older than a lease. While refreshes fail, waiting would only delay every request.
+    /// Returns a ticket if the caller should wait for that refresh, because the cache is empty or
+    /// older than a lease. Returns no ticket while refreshes are failing, because waiting would
+    /// then only delay every request.
     pub(super) fn handle_lookup(&mut self, now: Instant, has_owner: bool) -> Option<Ticket> {
         let age = self.confirmed_at.map_or(Duration::MAX, |at| now.saturating_duration_since(at));
         if has_owner && age <= self.interval / 2 {
@@ -163,8 +168,8 @@ impl RefreshSchedule {
         if !self.is_refreshing() {
             self.must_refresh = true;
             if now.saturating_duration_since(self.next_refresh) > self.lease() {
-                // Nobody has tried for a whole lease, so the store may have recovered. Forget the
-                // failures, so that this lookup waits for the refresh.
+                // No refresh has been attempted for the duration of a lease, so the store may have
+                // recovered. Forget the failures, so that this lookup waits for the refresh.
                 self.refresh_failures = 0;
             }
         }
@@ -173,12 +178,15 @@ impl RefreshSchedule {
         if should_wait { Some(Ticket(self.ended + 1)) } else { None }
     }
 
-    /// Asks for a refresh after a forwarded request has missed. The ticket is for the next refresh
-    /// to start, because the one in flight may have read the view before the miss.
+    /// Asks for a refresh because a forwarded request has not reached the owner. Returns a ticket
+    /// for the next refresh that starts, because a refresh that is already in flight may have read
+    /// the view before the miss.
     pub(super) fn handle_miss(&mut self) -> Ticket {
         self.must_refresh = true;
-        // The workers may all have crashed, or moved to another server. The version then never
-        // changes, and only a read shows their silence. So shorten the trust in the version.
+        // The miss may mean that all workers have crashed, or moved to another server. The version
+        // would then never change, and only a read would show that they have stopped renewing. So
+        // trust an unchanged version for only one interval after the latest read or renewal that
+        // confirmed the cache.
         self.trusted_until =
             self.trusted_until.min(self.trusted_since.saturating_add(self.interval));
         Ticket(self.started + 1)
@@ -200,9 +208,9 @@ impl RefreshSchedule {
     /// Confirms the cache if a renewal carries its version, and otherwise asks for a refresh.
     /// `version` is `None` if the store offers no view.
     pub(super) fn handle_renewal(&mut self, now: Instant, version: Option<ViewVersion>) {
-        // The cache says that the group has expired, but this renewal shows it alive. If the
-        // server's clock has stepped back, the version can be the same as before, and would confirm
-        // the wrong cache. So force a read.
+        // The cached view says that the group has expired, but this renewal proves that it is
+        // alive. If the server's clock has stepped back, the renewal can carry the same version as
+        // that view, and would wrongly confirm the cache. So force a read.
         if self.has_expired {
             self.version = None;
         }
@@ -238,7 +246,8 @@ impl RefreshSchedule {
         self.succeed(now);
     }
 
-    /// Ends the refresh with the changes of a live group that has this many workers.
+    /// Ends the refresh with a partial view of a live group. `workers` is the size of the whole
+    /// group.
     pub(super) fn handle_changes(&mut self, now: Instant, changes: &View, workers: u32) {
         self.changes.handle_changes(now, changes, workers);
         self.handle_view(now, changes.version, false);
@@ -261,14 +270,15 @@ impl RefreshSchedule {
 
     /// Returns what to do next. Report the outcome of a request before you poll again.
     pub(super) fn poll_action(&mut self, now: Instant) -> RefreshAction {
-        // No request is in flight. So if a refresh is unfinished, its check of the version did not
-        // confirm the cache, and the read comes next.
+        // The caller polls only when no request is in flight. So if a refresh is unfinished, its
+        // version check has failed to confirm the cache, and the next step is to read the view.
         if self.is_refreshing() {
             self.start_read(now)
         } else if self.must_refresh && now >= self.next_refresh {
             self.must_refresh = false;
             self.started += 1;
-            // The first refresh after a quiet time can be a sign that partitions begin to move.
+            // The first refresh after an idle period can be a sign that partitions are starting to
+            // move.
             let idle_time = now.saturating_duration_since(self.next_refresh);
             if idle_time >= self.interval / 4 {
                 self.changes.handle_first_refresh(now);
@@ -320,8 +330,9 @@ impl RefreshSchedule {
         self.next_refresh = now.saturating_add(self.pause(now));
     }
 
-    /// Returns the pause after the refresh that ends at `now`: the usual one, doubled for each
-    /// failure in a row up to a limit, or shortened by `pace` while partitions move.
+    /// Returns the pause after the refresh that ends at `now`. After failures, the usual pause
+    /// doubles for each consecutive failure, up to a limit. Otherwise `pace` shortens it while
+    /// partitions are moving.
     fn pause(&self, now: Instant) -> Duration {
         let usual = (self.interval / 32).min(MAX_PAUSE);
         if self.refresh_failures > 0 {

@@ -1,10 +1,13 @@
-//! Tells a peer that runs at an unreachable address from one that has crashed, frozen or left.
+//! Distinguishes a peer that is running at an unreachable address from a peer that has crashed,
+//! frozen or left.
 //!
-//! Code that forwards requests sees the same failed connection in all these cases, but only the
-//! first lasts: the peer renews its lease, so it keeps its partitions. A failed attempt therefore
-//! only makes the peer a *suspect*. While attempts keep failing, the view is read once per
-//! interval. The peer counts as unreachable once [`SIGHTINGS`] reads in a row have shown it as a
-//! member that is not silent.
+//! Code that forwards requests sees the same connection failure in all these cases. But only the
+//! first case is permanent, because that peer keeps renewing its lease, and so keeps its
+//! partitions.
+//!
+//! A failed attempt therefore only makes the peer a *suspect*. While attempts keep failing, the
+//! view is read once per interval. The peer counts as unreachable once [`SIGHTINGS`] consecutive
+//! reads have shown it as a member that is not overdue with its renewal.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use core::time::Duration;
@@ -16,19 +19,22 @@ use crate::time::Instant;
 use crate::worker::Diagnostic;
 use crate::worker_id::WorkerId;
 
-/// How many *sightings* confirm a suspect: reads, an interval apart, that show it as an *active*
-/// member, one that is not silent. A single sighting proves nothing, because Redis only estimates
-/// who is silent. A crashed worker can look alive until its eviction after two intervals, so it
-/// gets at most half of these.
+/// How many *sightings* confirm that a suspect is unreachable. A sighting is a read of the view
+/// that shows the suspect as an *active* member: one that is not overdue with its renewal.
+/// Sightings are an interval apart.
+///
+/// A single sighting proves nothing, because Redis only estimates which workers are overdue. A
+/// crashed worker can appear active until it is evicted after two intervals, so it gets at most
+/// half of the required sightings.
 const SIGHTINGS: u32 = 4;
-/// If more than this many intervals pass between two sightings, the count starts over. The whole
-/// group may have stood still meanwhile, and then nobody has evicted a crashed worker.
+/// If more than this many intervals pass between two sightings, the count restarts. The whole group
+/// may have stalled in the meantime, in which case no worker was running to evict a crashed one.
 const MAX_PAUSE_INTERVALS: u32 = 3;
-/// After this many intervals without a failed attempt, a suspect is forgotten, because nothing says
-/// that the fault still exists.
+/// A suspect is forgotten after this many intervals without a failed attempt, because there is no
+/// longer any evidence that the fault still exists.
 const MEMORY_INTERVALS: u32 = 12;
 
-/// The peers whose latest attempt has failed.
+/// The peers that the latest attempt failed to reach.
 #[derive(Debug)]
 pub(in crate::worker) struct Suspects {
     interval: Duration,
@@ -37,8 +43,8 @@ pub(in crate::worker) struct Suspects {
     diagnostics: VecDeque<Diagnostic>,
 }
 
-/// A peer whose latest attempt has failed. It is *confirmed*, and reported as unreachable, once it
-/// has [`SIGHTINGS`] sightings.
+/// A peer that the latest attempt failed to reach. Once it has [`SIGHTINGS`] sightings, it is
+/// *confirmed*, and is reported as unreachable.
 #[derive(Debug)]
 struct Suspect {
     peer: Peer,
@@ -93,8 +99,11 @@ impl Suspects {
         true
     }
 
-    /// Clears the suspects that are no longer active members, and counts a sighting of the others
-    /// if one is due. A partial view tells only about the workers that its request has `named`.
+    /// Removes the suspects that are no longer active members, and counts a sighting for each
+    /// remaining suspect that is due for one.
+    ///
+    /// For a partial view, `named` lists the workers that the request asked for. The view says
+    /// nothing about other suspects, so they are left unchanged.
     pub(super) fn handle_view(&mut self, now: Instant, view: &View, named: Option<&[WorkerId]>) {
         let is_covered =
             |suspect: &Suspect| named.is_none_or(|named| named.contains(&suspect.peer.id()));
@@ -116,8 +125,9 @@ impl Suspects {
         }
     }
 
-    /// Forgets the unconfirmed suspects, when a read has failed or found no group. A store in that
-    /// state evicts nobody, so a crashed worker could stay listed long enough to be confirmed.
+    /// Forgets the unconfirmed suspects after a read has failed or has found no group. A store in
+    /// that state evicts no workers, so a crashed worker could stay listed long enough to be
+    /// wrongly confirmed as unreachable.
     pub(super) fn handle_outage(&mut self) {
         self.retain(Suspect::is_confirmed);
     }
@@ -142,7 +152,8 @@ impl Suspects {
         self.by_id.values().filter(|suspect| suspect.is_confirmed())
     }
 
-    /// Removes the suspects that need not be kept, and takes back the warning for confirmed ones.
+    /// Removes the suspects for which `must_keep` is false, and withdraws the warning for any that
+    /// were confirmed.
     fn retain(&mut self, must_keep: impl Fn(&Suspect) -> bool) {
         self.by_id.retain(|_, suspect| {
             let is_kept = must_keep(suspect);
@@ -160,9 +171,10 @@ impl Suspect {
         self.sightings >= SIGHTINGS
     }
 
-    /// Returns whether the next view counts as a sighting: the suspect is not confirmed yet, and an
-    /// attempt has failed at least an interval after `counted_at`. So each sighting shows a peer
-    /// that was unreachable and renewing at about the same time.
+    /// Returns whether the next view counts as a sighting. It does if the suspect is not confirmed
+    /// yet, and an attempt has failed at least an interval after `counted_at`. Requiring a new
+    /// failure ensures that each sighting shows a peer that was both unreachable and renewing at
+    /// about the same time.
     fn awaits_sighting(&self, interval: Duration) -> bool {
         !self.is_confirmed() && self.failed_at >= self.counted_at.saturating_add(interval)
     }

@@ -5,8 +5,8 @@
 //! Only the store's answer to the request that announces the drain tells whether anyone is left. If
 //! nobody is, `Steering` undoes the unforced drain.
 //!
-//! The check waits for that answer, reads its member count, and then ends: if the others stop or
-//! are drained by force later, that is no reason to undo this drain.
+//! The check waits for that answer, reads its member count, and then ends. If the other workers
+//! later stop or are drained by force, this worker stays drained.
 
 use core::time::Duration;
 
@@ -19,21 +19,24 @@ pub(super) enum LastWorkerCheck {
     /// There is no drain, or its check has ended.
     #[default]
     Idle,
-    /// The request in flight does not announce the drain, so its answer still counts this worker.
-    /// The request is older than the drain, or reclaims partitions after data loss.
+    /// The request in flight does not announce the drain, so its answer will still count this
+    /// worker as a member. Either the request was sent before the drain began, or it reclaims
+    /// partitions after data loss.
     Unannounced,
     /// The request in flight announces the drain.
     Announced,
-    /// The store has an outdated PostgreSQL schema, which predates drains. It keeps a drained
-    /// worker's share for a successor for half an interval, and counts that vacancy as a member. So
-    /// the count falls to 0 only once the vacancies have expired. The check goes on reading
-    /// renewals up to `until`, a whole interval after the announcement was answered.
+    /// The store uses an old PostgreSQL schema that predates drains. That schema keeps a drained
+    /// worker's share as a vacancy for half an interval, and counts the vacancy as a member. So the
+    /// member count falls to 0 only after the vacancies have expired. The check therefore keeps
+    /// examining renewals up to `until`, which is a whole interval after the announcement was
+    /// answered.
     AwaitsVacancies { until: Instant },
 }
 
 impl LastWorkerCheck {
-    /// Notes whether the request that is being sent announces the drain, which `Says::Leaves` does.
-    /// After any other request, a running check waits for an announcement again.
+    /// Records whether the outgoing request announces the drain, which is the case for
+    /// `Says::Leaves`. Any other request resets a running check, so that it waits for the next
+    /// announcement.
     pub(super) fn handle_request(&mut self, intent: Says) {
         *self = match (*self, intent) {
             (Self::Unannounced, Says::Leaves) => Self::Announced,

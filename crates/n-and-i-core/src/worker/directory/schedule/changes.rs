@@ -1,14 +1,14 @@
 //! Finds out whether partitions are moving, so that refreshes may follow each other quickly (rule
 //! 16 of [`crate::rules::partitions`]).
 //!
-//! A miss is by itself no sign of a change: the owner may have crashed, or the partition may have
-//! no owner for good. There are two signs, and both count only in a group with addresses, because
-//! only there do requests wait for a refresh:
+//! A miss alone does not show that partitions are moving: the owner may have crashed, or the
+//! partition may permanently have no owner. The detector uses the two signs below. Both count only
+//! if workers in the group have addresses, because otherwise no request waits for a refresh.
 //!
-//! - The view's version has changed, or the first view looks like the middle of a change.
-//! - Refreshes begin while the view shows a standby or a leaving owner. A leaving member turns
-//!   requests away while its jobs end, but the version changes only when it releases its
-//!   partitions. So the misses come first.
+//! - The view's version has changed, or the first view seems to show a change in progress.
+//! - Refreshes start while the view shows a standby or a leaving owner. A leaving worker already
+//!   rejects requests while its jobs finish, but the version changes only when it releases its
+//!   partitions. So the misses, and the refreshes that they cause, come before the new version.
 
 use core::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::partitions::{Phase, View, ViewVersion, WorkerView};
 use crate::time::Instant;
 use crate::worker::directory::cursor::has_address;
 
-/// What the views have shown of changes.
+/// Tracks the signs of moving partitions in the views that were read.
 #[derive(Default, Debug)]
 pub(super) struct ChangeDetector {
     /// The version of the latest view, and how many workers it lists.
@@ -48,8 +48,8 @@ impl ChangeDetector {
         }
     }
 
-    /// Records a partial view of a group with this many workers. It does not show every standby, so
-    /// a hand-over may come at any time.
+    /// Records a partial view of a group with this many workers. A partial view does not list every
+    /// standby, so this assumes that a hand-over may come at any time.
     pub(super) fn handle_changes(&mut self, now: Instant, changes: &View, workers: u32) {
         if self.version.replace(changes.version) != Some(changes.version) {
             self.since = Some(now);
@@ -59,17 +59,18 @@ impl ChangeDetector {
         self.expects_hand_over = true;
     }
 
-    /// Handles the start of a refresh, after nobody has asked for one for a while. If a hand-over
-    /// is expected, requests have probably begun to miss because of it, so this counts as a sign of
-    /// a change.
+    /// Handles the first refresh after an idle period. If a hand-over is expected, the refresh was
+    /// probably caused by requests that miss because the hand-over has begun, so it counts as a
+    /// sign of a change.
     pub(super) fn handle_first_refresh(&mut self, now: Instant) {
         if self.expects_hand_over {
             self.since = Some(now);
         }
     }
 
-    /// Returns what the shortened pause between refreshes depends on, or `None` if the usual pause
-    /// applies. The pause grows back to the usual one as the latest sign of a change gets older.
+    /// Returns the inputs for computing a shortened pause between refreshes, or `None` if the usual
+    /// pause applies. The shortened pause grows back to the usual length as the latest sign of a
+    /// change gets older.
     pub(super) fn pace(
         &self,
         now: Instant,
@@ -84,9 +85,12 @@ impl ChangeDetector {
     }
 }
 
-/// Returns whether a first view shows a change in progress: a partition without an owner, or a
-/// member without partitions. There is no earlier version to compare with, and a new worker often
-/// reads its first view during the very change that it has caused.
+/// Returns whether the first view shows a change in progress: a partition without an owner, or a
+/// member without partitions.
+///
+/// The first view needs this heuristic because there is no earlier version to compare it with. The
+/// case is common: a new worker often reads its first view during the rebalance that its own
+/// arrival has caused.
 fn looks_unsettled(view: &View) -> bool {
     let is_newcomer =
         |worker: &WorkerView| worker.phase == Phase::Member && worker.partitions.is_empty();
