@@ -4,10 +4,11 @@ use std::io;
 
 use n_and_i_core::WorkerId;
 
-/// Returns a new id from the operating system's random numbers, for a worker that you embed.
+/// Generates a worker id from the operating system's random numbers, for a worker that you drive
+/// yourself.
 ///
-/// Two workers with one id own the same tasks, so call it once for each
-/// [`Worker`](crate::partitions::Worker). [`discover`](crate::discover) does that by itself.
+/// Call this once for each [`Worker`](crate::partitions::Worker), because two workers with the same
+/// id would own the same tasks. [`discover`](crate::discover) generates an id automatically.
 ///
 /// ```
 /// assert_ne!(n_and_i::random_worker_id()?, n_and_i::random_worker_id()?);
@@ -19,6 +20,7 @@ use n_and_i_core::WorkerId;
 pub fn random_worker_id() -> io::Result<WorkerId> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(|error| io::Error::other(error.to_string()))?;
-    // Requests that come from no worker, such as a check of the store, use the id zero.
+    // Avoid zero, which is reserved for requests that do not come from a worker, such as a check of
+    // the store.
     Ok(WorkerId::from_u128(u128::from_be_bytes(bytes).max(1)))
 }
