@@ -68,7 +68,9 @@ impl fmt::Display for Blocked {
             Self::OldGroupIsBack => {
                 "the group runs in its old place again, or the old registry is recovering from data loss"
             }
-            Self::OtherTerms => "the request has other terms than the guard, must have the same",
+            Self::OtherTerms => {
+                "the request and the guard must have the same interval and partition count"
+            }
         })
     }
 }
