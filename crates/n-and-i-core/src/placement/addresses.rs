@@ -1,10 +1,15 @@
-//! Finds published addresses that cannot lead to their worker.
+//! Finds workers that cannot be reached at the address that they have published.
 //!
-//! Requests for a partition go to the address in its owner's note. A wrong address does not affect
-//! the leases, so the group looks healthy while requests fail. Three mistakes can be detected: an
-//! address that names no host, one that several workers publish, and one that other workers report
-//! as unreachable. `n-and-i inspect` reports all three. The module also tells whether a worker
-//! polls faster because it has an address.
+//! Requests for a partition are sent to the address that its owner has published in its note. A
+//! wrong address does not affect the leases, so the group looks healthy while requests fail. This
+//! module detects three mistakes, and `n-and-i inspect` reports all of them:
+//!
+//! - The address is a wildcard, and so names no host.
+//! - Several workers publish the same address.
+//! - Other workers report that they cannot reach the address.
+//!
+//! The module also has `may_poll_eagerly`, because a worker with an address may poll the registry
+//! faster than usual.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -40,16 +45,19 @@ pub fn is_wildcard_address(address: &str) -> bool {
 pub struct SharedAddress<'a> {
     /// The address.
     pub address: String,
-    /// The members that have published it, without the [silent](WorkerView::is_silent) ones.
+    /// The members that have published the address, except those that are
+    /// [overdue](WorkerView::is_silent) with their renewals.
     pub workers: Vec<&'a WorkerView>,
-    /// Whether two of them have run side by side for [long enough](Self::OVERLAP_INTERVALS). Until
-    /// then, one may be a restarted process, and the other its crashed predecessor.
+    /// Whether two of these members have been running at the same time for [long
+    /// enough](Self::OVERLAP_INTERVALS). Until then, the address may only appear to be shared,
+    /// because a process has restarted and its crashed predecessor is still listed.
     pub is_confirmed: bool,
 }
 
 impl<'a> SharedAddress<'a> {
-    /// For how many of the group's intervals two members must have run side by side before their
-    /// shared address is confirmed. By then, a crashed predecessor would be silent or evicted.
+    /// How long two members must have been running at the same time before their shared address is
+    /// confirmed, in multiples of the group's interval. If one of them were a crashed process, it
+    /// would be overdue with its renewals by then, or have been evicted.
     pub const OVERLAP_INTERVALS: u32 = 3;
 
     /// Returns the shared addresses of a group, in alphabetical order.
@@ -82,7 +90,8 @@ pub struct UnreachableAddress<'a> {
     pub address: String,
     /// The member that has published it.
     pub worker: &'a WorkerView,
-    /// The workers whose [notes](Note::unreachable) list the member. None of them is silent.
+    /// The workers whose [notes](Note::unreachable) list the member as unreachable. Workers that
+    /// are overdue with their renewals are left out.
     pub reporters: Vec<&'a WorkerView>,
 }
 
@@ -108,35 +117,40 @@ impl<'a> UnreachableAddress<'a> {
     }
 }
 
-/// Returns whether a worker is a member that keeps renewing its lease, so that its address should
-/// lead to it.
+/// Returns whether a worker is a member that keeps renewing its lease. Such a worker is expected to
+/// be reachable at its address.
 pub(crate) fn is_active_member(worker: &WorkerView) -> bool {
     worker.phase == Phase::Member && !worker.is_silent
 }
 
-/// Returns whether a worker may have polled faster than usual within the last half interval. A
-/// member with an address does that while it waits for partitions, because the application's
-/// requests for them wait too.
+/// Returns whether a worker may have polled the registry faster than usual within the last half
+/// interval.
 ///
-/// With Redis, a worker is taken for silent by how many answers the others have had since its last
-/// one. That estimate must allow for the extra answers to such a member.
+/// A member that has an address polls faster while it waits for partitions, because the
+/// application's requests for those partitions are waiting too.
+///
+/// This matters with Redis, which estimates whether a worker is overdue by counting the answers
+/// that the other workers have received since that worker's last one. The estimate must allow for
+/// the extra answers that a fast-polling member receives.
 #[doc(hidden)]
 pub fn may_poll_eagerly(view: &View, worker: &WorkerView) -> bool {
-    // This runs for each worker in each view, so decode nothing for one that cannot have an
-    // address.
+    // This function runs for every worker in every view, so avoid any decoding for a worker that
+    // has no note, and therefore no address.
     let Some(note) = &worker.note else { return false };
     if worker.phase != Phase::Member {
         return false;
     }
-    // A group that goes back to sharing by count keeps the parts of its last plan. Nobody waits for
-    // those, and counting them as a wait would hide every crash until the worker is evicted.
+    // When a group goes back to sharing by count, the parts of its last plan stay in the registry,
+    // but no worker waits for their partitions any more. So use a part only while the group follows
+    // the plan. Otherwise members would seem to be waiting, and every crash would go unnoticed
+    // until the worker is evicted.
     let is_planned = Header::decode(&view.plan.text).mode == Some(Mode::Planned);
     let lacks_partitions = match Part::decode(&worker.part.text, view.terms.partitions) {
         Some(part) if is_planned => !part.partitions.difference(&worker.partitions).is_empty(),
         _ => worker.target.is_none_or(|target| worker.partitions.len() < target),
     };
-    // A wait ends with a grant of partitions, and the fencing token is the time of the latest
-    // grant, in milliseconds.
+    // The worker may also have stopped waiting only recently. A wait ends when partitions are
+    // granted, and the fencing token is the time of the latest grant, in milliseconds.
     let since_grant = (view.at.as_micros() / 1_000).abs_diff(worker.token.unsigned_abs());
     let has_just_waited = since_grant < u64::from(view.terms.interval_millis) / 2;
     (lacks_partitions || has_just_waited) && Note::decode(note.text()).address.is_some()
@@ -144,9 +158,9 @@ pub fn may_poll_eagerly(view: &View, worker: &WorkerView) -> bool {
 
 /// Returns whether the worker has certainly run for [`SharedAddress::OVERLAP_INTERVALS`].
 ///
-/// The view has no start times. But the worker's fencing token is the time, in milliseconds, at
-/// which it was last granted partitions. So it has run at least since then. A token of zero tells
-/// nothing.
+/// The view does not say when a worker started. But the worker's fencing token is the time, in
+/// milliseconds, at which it was last granted partitions, so it has been running at least since
+/// then. If the token is zero, that time is unknown.
 fn is_established(view: &View, worker: &WorkerView) -> bool {
     let overlap =
         u64::from(SharedAddress::OVERLAP_INTERVALS) * u64::from(view.terms.interval_millis);

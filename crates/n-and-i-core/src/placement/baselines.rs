@@ -1,8 +1,10 @@
-//! The plan's memory of what the loads used to be, and of the workers whose loads have fallen.
+//! The partitions' long-term average loads (*baselines*), and the workers whose loads have fallen
+//! below them.
 //!
-//! A slow worker records less load, so it looks idle and would get more work. Only a comparison
-//! with each partition's baseline tells a slow worker from an idle one. Any worker may compute the
-//! next plan, so the baselines are stored in the plan. `next/slowdown.rs` maintains them.
+//! A slow worker records less load, so it looks idle and would be given more work. The only way to
+//! tell a slow worker from an idle one is to compare each partition's load with its baseline. Any
+//! worker may compute the next plan, so the baselines are stored in the plan. `next/slowdown.rs`
+//! maintains them.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -17,9 +19,10 @@ use crate::worker_id::WorkerId;
 pub(super) struct Baselines {
     /// Each partition's average load over the last hours, or zero before its first load.
     pub(super) rates: Vec<f32>,
-    /// When the first baselines were taken. Until a few hours later, they average over less time.
+    /// When the baselines were first recorded. For the first few hours after this time, they
+    /// average over a shorter span than usual.
     pub(super) started_at: u64,
-    /// When the baselines last took in the current loads.
+    /// When the baselines were last updated from the current loads.
     pub(super) updated_at: u64,
     /// The workers that are slow at present.
     pub(super) slowdowns: BTreeMap<WorkerId, Slowdown>,
@@ -32,7 +35,8 @@ pub(super) struct Slowdown {
     pub(super) since: u64,
     /// The latest time at which the loads were low.
     pub(super) seen_at: u64,
-    /// Whether the fall has been deep and lasting enough to tell the operator.
+    /// Whether the loads have fallen far enough, and for long enough, to report the slowdown to
+    /// operators.
     pub(super) is_reported: bool,
 }
 
@@ -48,8 +52,9 @@ impl Baselines {
         Self {
             rates: list(text, "baselines", |[bits]| {
                 let rate = u32::from_str_radix(bits, 16).map(f32::from_bits).ok();
-                // The position in the list is the partition, so a damaged item must not be skipped.
-                // It becomes zero, which means that there is no baseline yet.
+                // An item's position in the list is its partition number, so skipping a damaged
+                // item would shift all later ones. Replace it with zero, which means that there is
+                // no baseline yet.
                 Some(rate.filter(|rate| rate.is_normal() && *rate > 0.0).unwrap_or(0.0))
             }),
             started_at: time("baselines_since"),

@@ -1,4 +1,4 @@
-//! What placement tells operators.
+//! The events that placement reports to operators, and the reasons that they give.
 
 use core::fmt;
 
@@ -11,7 +11,8 @@ use crate::partitions::PartitionSet;
 pub enum Diagnostic {
     /// The worker has started to follow the plan.
     FollowsPlan,
-    /// The worker shares by count, although it has load balancing turned on.
+    /// The worker has load balancing turned on, but does not follow a plan. It shares by count
+    /// instead, which gives each member the same number of partitions.
     SharesByCount(ByCount),
     /// The plan has moved partitions to this worker.
     Assigned {
@@ -20,8 +21,8 @@ pub enum Diagnostic {
         /// Why they moved.
         cause: Cause,
     },
-    /// Partitions of this worker have become heavier than 1.1 times every worker's fair share. A
-    /// partition cannot be split, so no plan can even out their load.
+    /// Each of these partitions of this worker now has a load of more than 1.1 times the fair share
+    /// of even the biggest worker. A partition cannot be split, so no plan can balance that load.
     TooHot {
         /// The partitions.
         partitions: PartitionSet,
@@ -33,8 +34,9 @@ pub enum Diagnostic {
     },
     /// This worker has replaced a damaged plan.
     ReplacedDamagedPlan,
-    /// Nearly all of this worker's loads have fallen together, and those of other workers have not.
-    /// So it is probably slow rather than idle, and gets no more partitions than it would by count.
+    /// This worker is probably slow rather than idle: the loads of nearly all of its partitions
+    /// have fallen together, while those of other workers have not. It therefore gets no more
+    /// partitions than it would if they were divided by count, regardless of load.
     SlowedDown,
     /// This worker's loads are in line with the group's again.
     NoLongerSlow,
@@ -80,7 +82,8 @@ impl fmt::Display for Cause {
     }
 }
 
-/// Why workers that have load balancing turned on share by count.
+/// Why workers that have load balancing turned on have fallen back to sharing by count, which gives
+/// each member the same number of partitions.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum ByCount {
@@ -88,9 +91,9 @@ pub enum ByCount {
     MixedGroup,
     /// The group exceeds [`MAX_WORKERS`] or [`MAX_PARTITIONS`].
     TooLarge,
-    /// The registry offers no view, or snapshot of the group, and so stores no plans.
+    /// The registry does not provide a view (a snapshot of the group), and so does not store plans.
     NoView,
-    /// No plan was written in time, or a member could not read its part.
+    /// No plan was written in time, or a member could not read its part of the plan.
     NoPlan,
 }
 

@@ -1,7 +1,7 @@
 //! The plan's header: the few fields that every reply to a lease renewal carries.
 //!
-//! Reading the whole view is expensive. The header lets each worker see, without a further request,
-//! whether to follow its part of the plan, and whether the plan is outdated.
+//! Reading the whole view of the group is expensive. From the header, a worker can tell without a
+//! further request whether it should follow its part of the plan, and whether the plan is outdated.
 
 use alloc::string::String;
 
@@ -29,17 +29,19 @@ impl Mode {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Header {
-    /// `None` if no header is stored, as in a new group or after data loss, or if it is damaged.
-    /// Also `None` while planners wait for the workers' data to rebuild a lost plan.
+    /// How the group shares its partitions. It is `None` if no header is stored, as in a new group
+    /// or after data loss, or if the header is damaged. It is also `None` while planners are
+    /// waiting for the workers' notes, which they need to rebuild a lost plan.
     pub(super) mode: Option<Mode>,
     /// The version of the view from which the plan was computed. Renewals report the current
     /// version, and the plan is outdated if the two differ.
     pub(super) version: Option<String>,
-    /// Whether a worker has announced that it computes the next plan, so that the others wait.
+    /// Whether a worker has taken the turn to compute the next plan. The other workers then wait
+    /// for that plan instead of computing their own.
     pub(super) is_taken: bool,
-    /// Whether the next plan should come soon even if nothing changes. The planner is then waiting
-    /// for a member to publish its settings or acknowledge its part, or for a timer of the rules
-    /// that move failing work.
+    /// Whether the next plan should be computed soon, even if nothing in the group changes. The
+    /// planner sets this while it is waiting for a member to publish its settings or to acknowledge
+    /// its part, or for a failover timer to expire.
     pub(super) is_provisional: bool,
     /// How many partitions the plan leaves unowned, because every member is at its limit of
     /// partitions.

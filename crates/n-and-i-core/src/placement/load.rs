@@ -1,31 +1,31 @@
 //! A partition's smoothed load, with an estimate of its noise.
 
-/// The exponent by which a sample's weight decays per planning period (the time between two load
-/// reports). The weight halves every two periods.
+/// The rate of the exponential decay of a sample's weight, per planning period (the time between
+/// two load reports). With this value, the weight halves every two periods.
 const DECAY: f64 = core::f64::consts::LN_2 / 2.0;
 /// Greater rates are clamped, so that rates and their errors fit an `f32`.
 const MAX_RATE: f64 = 1e36;
-/// Smaller rates become zero. A subnormal `f32` would stop decaying, and then look like a steady
-/// load.
+/// Rates below this value are rounded to zero. Otherwise a decaying rate would get stuck as a
+/// subnormal `f32`, and would then look like a steady load.
 const MIN_RATE: f64 = 1e-36;
-/// The total weight of the samples after four periods. From then on, their measured variance is
-/// trusted.
+/// The total weight that the samples reach after four periods. Once an average has this much
+/// history, the variance measured from its samples is trusted.
 const MATURE_HISTORY: f64 = 0.75;
 
 /// An exponentially weighted moving average of a partition's load, in any unit.
 ///
-/// No absolute threshold can tell noise from load, because the unit is unknown. So the average
-/// carries its own standard error. Both belong to the partition, and move with it to the next
-/// owner.
+/// The application chooses the unit, so no fixed threshold can distinguish noise from real load.
+/// Instead, the average keeps track of its own standard error. When a partition moves, both the
+/// average and its error move with it to the next owner.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 #[cfg_attr(any(docsrs, not(doc)), doc(hidden))]
 pub struct Load {
     rate: f32,
-    /// The standard error of `rate`. Its lowest byte is zero, to leave room for `history` in the
-    /// encoding.
+    /// The standard error of `rate`. The lowest byte of its bits is always zero, because `to_bits`
+    /// stores `history` there.
     error: f32,
-    /// The total weight of the samples so far, in 255ths. It keeps a young average from being
-    /// biased towards zero.
+    /// The total weight of the samples so far, scaled so that 255 means one. It is used to correct
+    /// the bias towards zero that an average of only a few samples would have.
     history: u8,
 }
 
@@ -33,8 +33,8 @@ pub struct Load {
 impl Eq for Load {}
 
 impl Load {
-    /// The load before the first sample. The planner counts such a partition with the mean of the
-    /// known loads.
+    /// The load of a partition that has no sample yet. The planner assumes that such a partition
+    /// has the mean of the known loads.
     pub const UNKNOWN: Self = Self { rate: 0.0, error: 0.0, history: 0 };
 
     /// Returns a load that has always been `rate`, or [`Self::UNKNOWN`] if `rate` is negative or
@@ -51,18 +51,20 @@ impl Load {
         if !is_valid(rate) || !is_valid(periods) || periods < 1e-9 {
             return;
         }
-        // The earlier samples keep the fraction `kept` of their weight, and the new one has the
-        // weight `1 - kept`. `gain` is its share of the total weight, `history`. So the first
-        // sample counts in full, instead of being averaged with zero.
+        // The earlier samples keep the fraction `kept` of their weight, and the new sample gets the
+        // weight `1 - kept`. `history` is the new total weight, and `gain` is the new sample's
+        // share of that total. Dividing by the total makes the first sample count in full, instead
+        // of being averaged with the initial zero.
         let kept = exp_of_negative(DECAY * periods);
         let history = 1.0 - kept * (1.0 - f64::from(self.history) / 255.0);
         let gain = ((1.0 - kept) / history).min(1.0);
         let surprise = rate.min(MAX_RATE) - self.rate();
-        // For independent samples, the average's variance is `gain / 2` times the mean squared
-        // surprise.
+        // Estimate the variance of the average from this sample. If samples are independent, that
+        // variance is `gain / 2` times the mean of `surprise²`.
         let sampled = if self.is_known() { surprise * surprise * gain / 2.0 } else { 0.0 };
-        // `memory` is the weight of the previous variance. It is lower while there are few samples,
-        // because the true variance then shrinks quickly, and earlier estimates are too high.
+        // Blend this estimate with the previous variance, which gets the weight `memory`. That
+        // weight is lower while there are few samples, because the true variance shrinks quickly at
+        // first, which makes the earlier estimates too high.
         let memory = (1.0 - gain) * f64::from(self.history) / 255.0;
         let variance = memory * self.measured_variance() + (1.0 - memory) * sampled;
         #[expect(
@@ -84,8 +86,10 @@ impl Load {
         self.history > 0
     }
 
-    /// Encodes the load without loss. The rate is in the highest bits, so the results sort by rate.
-    /// [`Self::UNKNOWN`] gives zero, and a load that has always been zero gives less than 256.
+    /// Encodes the load as an integer, without losing precision.
+    ///
+    /// The rate is in the highest bits, so encoded loads sort by rate. [`Self::UNKNOWN`] encodes to
+    /// zero, and a load that has always been zero encodes to less than 256.
     pub fn to_bits(self) -> u64 {
         u64::from(self.rate.to_bits()) << 32
             | u64::from(self.error.to_bits())
@@ -107,21 +111,24 @@ impl Load {
 
     /// Returns the variance of the rate.
     ///
-    /// The first few samples may agree by chance, and a single burst would then look like a steady
-    /// load. So a young average gets an extra standard error of `√3 · doubt`, whose square is added
-    /// here. That error is about 80 % of the rate after one period, and fades to zero after four.
+    /// The first few samples may happen to be similar, and a single burst would then look like a
+    /// steady load. To prevent that, an average with little history gets an extra standard error of
+    /// `√3 · doubt`, whose square is added to the measured variance. The extra error is about 80 %
+    /// of the rate after one period, and fades to zero after four periods.
     pub(super) fn variance(self) -> f64 {
         let doubt = self.rate() * (MATURE_HISTORY - f64::from(self.history) / 255.0).max(0.0);
         self.measured_variance() + 3.0 * doubt * doubt
     }
 
-    /// Returns the variance that the samples show, without the extra for a young average.
+    /// Returns the variance measured from the samples, without the extra that `variance` adds while
+    /// there are few of them.
     fn measured_variance(self) -> f64 {
         f64::from(self.error) * f64::from(self.error)
     }
 
-    /// Rounds the values to what [`Self::to_bits`] can store. Returns [`Self::UNKNOWN`] if one is
-    /// invalid, or if `history` says that there has been no sample.
+    /// Creates a load, rounding the values to what [`Self::to_bits`] can store. Returns
+    /// [`Self::UNKNOWN`] if `rate` or `error` is invalid, or if `history` is zero, which means that
+    /// there has been no sample.
     fn new(rate: f64, error: f64, history: u8) -> Self {
         if !is_valid(rate) || !is_valid(error) || history == 0 {
             return Self::UNKNOWN;

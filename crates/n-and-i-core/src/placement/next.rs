@@ -1,11 +1,12 @@
-//! The pure function from a view to the next plan.
+//! Computes the next plan from a view of the group, as a pure function.
 //!
-//! All of its memory is in the stored plan, so it does not matter which worker runs it. The steps:
+//! Everything that the function must remember is in the stored plan, so it does not matter which
+//! worker runs it. It takes these steps:
 //!
 //! 1. [`mode`] decides whether the group can follow a plan at all.
 //! 2. A [`Draft`] starts from the previous plan, adjusted to the present members.
 //! 3. [`slowdown`] and [`failover`] deal with slow workers and failing work. They may close a
-//!    worker, and move or pin partitions.
+//!    worker to further partitions, move partitions, or pin them to their owner.
 //! 4. The numeric planner places the unowned partitions, and balances those that are not pinned.
 //! 5. [`parts`] finds the workers whose part has changed.
 
@@ -33,7 +34,8 @@ const HISTORY: usize = 32;
 pub(super) struct NextPlan {
     /// The few fields that every worker gets with each renewal of its lease.
     pub(super) header: Header,
-    /// The encoded plan for the next planner to read, or `None` if the stored one is still right.
+    /// The encoded body of the plan, which the next planner reads, or `None` if it is the same as
+    /// the stored body.
     pub(super) body: Option<String>,
     /// The parts that have changed.
     pub(super) parts: Vec<(WorkerId, String)>,
@@ -45,8 +47,9 @@ pub(super) struct NextPlan {
 
 /// Computes the next plan.
 ///
-/// Returns `None` while the registry recovers from data loss. Some workers have not yet said what
-/// they own, and a plan would move their partitions needlessly.
+/// Returns `None` while the registry recovers from data loss. At that point some workers have not
+/// yet told the registry which partitions they own, and a plan would move those partitions
+/// needlessly.
 pub(super) fn next_plan(view: &View) -> Option<NextPlan> {
     if !view.unknown.is_empty() {
         return None;
@@ -55,9 +58,10 @@ pub(super) fn next_plan(view: &View) -> Option<NextPlan> {
     let mut plan = census.plan.clone();
     let mode = mode::decide(&census, &mut plan);
     let version = Some(view.version.to_string());
-    // New members have only a short time to announce that they follow plans. While one has yet to
-    // do so, the next plan should come soon. The same holds while a member seems to ignore its
-    // part.
+    // Two timeouts need to be checked again soon, so ask for an early next plan while either is
+    // running. A new member has only a short time to announce that it follows plans
+    // (`unannounced`), and a member that seems to ignore its part has only a short time to catch up
+    // (`suspects`).
     let is_provisional = !plan.unannounced.is_empty() || !plan.suspects.is_empty();
     let mut next = NextPlan {
         header: Header { mode, version, is_provisional, ..Header::default() },
@@ -67,8 +71,8 @@ pub(super) fn next_plan(view: &View) -> Option<NextPlan> {
         replaces_damaged: census.is_damaged,
     };
     if mode != Some(Mode::Planned) {
-        // Without a plan to follow, the registry decides who owns what. So drop the state that is
-        // valid only while plans decide that.
+        // When the group does not follow a plan, the registry decides who owns which partitions. So
+        // drop the state that is valid only while plans control ownership.
         plan.shares.clear();
         plan.baselines = Baselines::default();
         plan.incidents.trials.clear();

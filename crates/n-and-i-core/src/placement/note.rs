@@ -9,8 +9,9 @@ use crate::worker_id::WorkerId;
 const ADDRESS: &str = "address=";
 const UNREACHABLE: &str = "unreachable";
 
-/// What a worker publishes so that requests can reach it. The stored note may have further fields,
-/// such as loads, which this type skips.
+/// The information that a worker publishes in the registry so that requests can reach it.
+///
+/// The stored note may have further fields, such as loads, which this type ignores.
 ///
 /// The encoding is a list of `name=value` fields, separated by `&`. Values are percent-encoded, so
 /// a note is printable ASCII without blanks.
@@ -28,15 +29,16 @@ pub struct Note {
     /// Where other processes reach the worker. Readers ignore an address that is not
     /// [valid](Note::is_valid_address).
     pub address: Option<String>,
-    /// Members that keep renewing their leases, but that the worker cannot reach at their
-    /// addresses. `n-and-i inspect` reports them. A note lists at most [`Note::MAX_UNREACHABLE`].
+    /// The members that this worker cannot reach at their addresses, although they keep renewing
+    /// their leases. `n-and-i inspect` reports them. A note lists at most [`Note::MAX_UNREACHABLE`]
+    /// of them.
     pub unreachable: Vec<WorkerId>,
 }
 
 impl Note {
     /// The maximum length of an address, in bytes.
     pub const MAX_ADDRESS: usize = 255;
-    /// The most unreachable members in a note.
+    /// The maximum number of unreachable members that a note lists.
     pub const MAX_UNREACHABLE: usize = 8;
 
     /// Returns whether `address` has 1 to [`Note::MAX_ADDRESS`] bytes and no control characters.

@@ -1,7 +1,7 @@
 //! One worker's part of the plan.
 //!
-//! Parts are stored apart from the plan's body, which covers the whole group, so that a worker
-//! reads only what concerns it, and only when that has changed.
+//! The body of the plan covers the whole group. Each worker's part is stored separately from it, so
+//! that a worker reads only its own assignment, and only when that has changed.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -17,25 +17,26 @@ use crate::partitions::PartitionSet;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Part {
     pub(super) partitions: PartitionSet,
-    /// Those of the partitions whose load alone exceeds 1.1 times every worker's fair share of the
-    /// group's load. The worker only reports them to operators.
+    /// The assigned partitions whose load alone exceeds 1.1 times the fair share of even the
+    /// biggest worker. The worker reports them to operators, but takes no other action.
     pub(super) too_hot: PartitionSet,
     /// Whether the worker has slowed down: nearly all of its loads have fallen, and those of other
     /// workers have not. The worker only reports this to operators.
     pub(super) is_slow: bool,
-    /// The *arriving* partitions, which the worker does not own yet, if they move because of load
-    /// or a failure. Any others move because a worker joined or left. Logs and metrics give these
-    /// causes.
+    /// The *arriving* partitions, which the worker does not own yet, grouped by why they move. Only
+    /// moves due to load or a failure are listed. Any other partition moves because a worker joined
+    /// or left. The causes appear in logs and metrics.
     pub(super) causes: BTreeMap<Cause, PartitionSet>,
     /// What `loads` measures.
     pub(super) unit: Unit,
-    /// The smoothed loads of the arriving partitions, from which the worker continues to measure.
+    /// The smoothed loads that the arriving partitions had on their previous owners. The worker
+    /// continues its moving averages from these values.
     pub(super) loads: BTreeMap<u16, Load>,
 }
 
 impl Part {
-    /// Creates a part that assigns `partitions`, and says nothing else. Tests use it to store a
-    /// plan of their own.
+    /// Creates a part that assigns `partitions`, and leaves all other fields empty. Tests use it to
+    /// store a plan of their own.
     pub fn new(partitions: PartitionSet) -> Self {
         Self { partitions, ..Self::default() }
     }
@@ -52,8 +53,9 @@ impl Part {
         text
     }
 
-    /// Parses a stored part. Returns `None` if its set of partitions is missing or damaged, or goes
-    /// beyond the group's `count` partitions. Other damaged fields are skipped.
+    /// Parses a stored part. Returns `None` if its set of partitions is missing or damaged, or
+    /// contains a partition that is out of range for a group with `count` partitions. Other damaged
+    /// fields are skipped.
     pub(super) fn decode(text: &str, count: u32) -> Option<Self> {
         let partitions: PartitionSet = get(text, "set")?.parse().ok()?;
         if partitions.last().is_some_and(|last| u32::from(last) >= count) {

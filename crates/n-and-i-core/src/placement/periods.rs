@@ -22,9 +22,9 @@ impl Periods {
 
 /// Returns the time between two readings of the registry's clock, which are in microseconds.
 ///
-/// If the clock has stepped back, or a damaged plan has a time in the future, `since` is later than
-/// `now`. Counting that as no time could make a wait last arbitrarily long. So the distance counts
-/// as elapsed time in either direction.
+/// `since` can be later than `now`, if the clock has stepped back or a damaged plan contains a time
+/// in the future. Returning zero in that case could make a wait last arbitrarily long, so this
+/// returns the absolute difference instead.
 pub(super) const fn elapsed(since: u64, now: u64) -> Duration {
     Duration::from_micros(now.abs_diff(since))
 }

@@ -1,21 +1,25 @@
 //! Computes the next owners of a group's partitions from their loads, the workers' weights and the
 //! current owners.
 //!
-//! 1. Partitions that need an owner go, heaviest first, to the worker that then has the least load
-//!    per unit of weight.
-//! 2. A worker outside a tolerance band around its fair share sheds or takes partitions, unless
-//!    noise explains the difference.
-//! 3. If no single move helps such a worker, it exchanges a heavy partition for lighter ones.
-//! 4. Among a worker's equally heavy partitions, those that move have evenly spaced numbers, so
-//!    that tasks with consecutive ids stay spread over the workers.
+//! 1. Partitions that need an owner are placed, heaviest first. Each goes to the worker that would
+//!    have the least load per unit of weight after taking it.
+//! 2. If a worker's load is outside a tolerance band around its fair share, the worker gives up or
+//!    takes partitions, unless the difference could be noise.
+//! 3. If moving a single partition does not help such a worker, a heavy partition is exchanged for
+//!    lighter ones.
+//! 4. If a worker gives up some of several equally heavy partitions, they are chosen to have evenly
+//!    spaced numbers, so that tasks with consecutive ids stay spread over the workers.
 //!
-//! Steps 2 and 3 only ever lower the sum of `load² / weight` over the workers, so under constant
-//! load the moves come to an end. Their work per plan is bounded, and the next plan continues from
-//! the result.
+//! Every move in steps 2 and 3 lowers the sum of `load² / weight` over the workers, so under
+//! constant load the moves eventually stop. These steps do only a limited amount of computation per
+//! plan, and the next plan continues where they left off.
 //!
-//! A partition's *cost* is its load as the planner counts it. A worker is as *busy* as the cost of
-//! its partitions per unit of weight, and the *level* is how busy all workers would be if they were
-//! even.
+//! The planner uses these terms:
+//!
+//! - A partition's *cost* is its load, after the planner's adjustments for noise and idle
+//!   partitions.
+//! - How *busy* a worker is means the total cost of its partitions, divided by its weight.
+//! - The *level* is how busy every worker would be if the load were perfectly balanced.
 
 mod assignment;
 mod balance;
@@ -37,16 +41,17 @@ pub use problem::{Move, Outcome, Partition, Reason, Worker};
 /// It then overloads whichever worker owns it.
 const TOO_HOT: f64 = 1.1;
 
-/// Gives each partition an owner, and evens out the load with few moves. Accepts any input, and is
-/// deterministic.
+/// Gives each partition an owner, and evens out the load with few moves. Any input is valid, and
+/// the same input always gives the same result.
 pub fn plan(workers: &[Worker], partitions: &[Partition]) -> Outcome {
     let (owners, moves) = plan_within(workers, &[], partitions);
     Outcome { owners, moves, too_hot: too_hot(workers, partitions) }
 }
 
-/// Returns the owners and the moves of a [`plan`] that gives no worker more partitions than its
-/// entry in `limits`. A worker without an entry has no limit. The limits must leave room for all
-/// partitions.
+/// Like [`plan`], but gives no worker more partitions than its entry in `limits`, and returns only
+/// the owners and the moves.
+///
+/// A worker without an entry has no limit. Together, the limits must leave room for all partitions.
 pub(super) fn plan_within(
     workers: &[Worker],
     limits: &[usize],
@@ -65,8 +70,11 @@ pub(super) fn plan_within(
     assignment.finish()
 }
 
-/// Returns each partition's fraction of the group's work, for rules that move partitions before the
-/// planner runs. Idle partitions count a little, and all count the same if none has a load.
+/// Returns each partition's fraction of the group's work. This is for the rules that move
+/// partitions before the planner runs.
+///
+/// Even an idle partition gets a small fraction. If no partition has any load, all fractions are
+/// equal.
 pub(super) fn fractions(partitions: &[Partition]) -> Vec<f64> {
     let mut costs = demand::rates(partitions);
     demand::add_base_cost(&mut costs);
@@ -74,12 +82,14 @@ pub(super) fn fractions(partitions: &[Partition]) -> Vec<f64> {
     costs.into_iter().map(|cost| cost / total).collect()
 }
 
-/// Returns the partitions whose lasting load (what no burst explains) alone exceeds the biggest
-/// worker's fair share by over 10 %, in ascending order. No move can even out their load, so
-/// operators are told.
+/// Returns the partitions that are too heavy for any worker, in ascending order.
 ///
-/// With fewer partitions than workers, some workers must stay empty. The fair share then counts
-/// only as many of the biggest workers as there are partitions.
+/// A partition is too heavy if its load alone, not counting bursts, exceeds the biggest worker's
+/// fair share by more than 10 %. No move can balance such a load, so these partitions are reported
+/// to operators.
+///
+/// If there are fewer partitions than workers, some workers must stay empty. The fair shares are
+/// then computed among the biggest workers only, taking as many workers as there are partitions.
 pub fn too_hot(workers: &[Worker], partitions: &[Partition]) -> Vec<usize> {
     let capacities = demand::descending(workers.iter().map(|worker| worker.capacity()));
     let Some(biggest) = capacities.first() else {

@@ -24,7 +24,8 @@ const MAX_ERROR_LEN: usize = 160;
 /// What a worker's loads measure.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Unit {
-    /// The number of tasks. The group is balanced by it only while no member has recorded a load.
+    /// The number of tasks. A group is balanced by this unit only as long as no member has recorded
+    /// a load.
     #[default]
     Tasks,
     /// Whatever the application passes to `record_load`.
@@ -51,30 +52,35 @@ pub struct Failing {
     pub partition: u16,
     /// The number of consecutive failures.
     pub count: u32,
-    /// The start of the latest error message. In a note, it is empty for all but the first eight
-    /// partitions.
+    /// The beginning of the latest error message. A published note includes it for only the first
+    /// eight failing partitions, and it is empty for the others.
     pub error: String,
-    /// Whether the failure does not concern the partition as a whole, as when most of its tasks are
-    /// healthy. The partition then stays with its worker.
+    /// Whether the failure affects only part of the partition, for example when most of its tasks
+    /// are healthy. Such a failure does not cause the partition to move.
     pub is_partial: bool,
-    /// Whether the work [runs again](super::Streak::is_running) or runs despite the failure. A move
-    /// would interrupt it, so the partition stays with its worker.
+    /// Whether the work is currently running, either because it [has restarted
+    /// successfully](super::Streak::is_running) or because the failure did not stop it. Moving the
+    /// partition would interrupt that work, so it stays with its worker.
     pub is_running: bool,
-    /// The time from the first failure to the third. It decides how long the work must run
-    /// elsewhere to count as recovered. A note stores one value for all of its failures, in whole
-    /// seconds: the median of those that are neither partial nor running.
+    /// The time from the first failure to the third. It determines how long the work must run on
+    /// another worker to count as recovered.
+    ///
+    /// A published note stores only one value for all of its failures, in whole seconds. That value
+    /// is the median over the failures that are neither partial nor running.
     pub onset: Duration,
 }
 
 impl Failing {
-    /// The most failing partitions that a worker publishes. Only for `n-and-i inspect`.
+    /// The maximum number of failing partitions that a worker publishes. This is public only so
+    /// that `n-and-i inspect` can use it.
     #[doc(hidden)]
     pub const MAX_PUBLISHED: usize = MAX_FAILING;
 
-    /// From this many consecutive failures on, a worker publishes the failure.
+    /// The number of consecutive failures after which a worker publishes the failure.
     pub const PERSISTENT: u32 = 3;
 
-    /// Describes a failure. Keeps 160 bytes of `error`, with blanks for control characters.
+    /// Creates the record of a partition that has failed `count` times in a row. Keeps at most the
+    /// first 160 bytes of `error`, and replaces control characters with spaces.
     pub fn new(partition: u16, count: u32, error: &str) -> Self {
         let kept = error
             .char_indices()
@@ -113,9 +119,9 @@ impl Failing {
 
     /// Returns the item of the note's field `failing`, with the error message if `has_error`.
     fn encode(&self, has_error: bool) -> String {
-        // Planners of an earlier release may share the group. They do not know the `running` field,
-        // and leave a partition where it is only if its failure is partial. So running work is
-        // stored as partial too, and `decode_failing` tells the two apart again.
+        // The group may include planners of an earlier release, which do not know the `running`
+        // field. They leave a failing partition in place only if its failure is marked as partial.
+        // So mark running work as partial too. `decode_failing` removes that mark again.
         let mut item = format!("{}:{}:{}:", self.partition, self.count, u8::from(!self.is_acute()));
         if has_error {
             fields::escape(&self.error, &mut item);
@@ -127,12 +133,12 @@ impl Failing {
 /// What a worker tells planners about itself.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Report {
-    /// The worker's relative capacity. It is present exactly if the worker has load balancing
-    /// turned on, so it also announces that the worker follows plans.
+    /// The worker's relative capacity. It is present if and only if the worker has load balancing
+    /// turned on, so it also tells planners that the worker follows plans.
     pub(super) weight: Option<NonZeroU32>,
     pub(super) max_partitions: Option<NonZeroU32>,
-    /// The partitions that the plan assigns to the worker, as far as the worker knows. This shows
-    /// planners that it follows the plan, and lets them rebuild the plan after data loss.
+    /// The partitions that the plan assigns to the worker, as far as the worker knows. Planners use
+    /// this to check that the worker follows the plan, and to rebuild the plan after data loss.
     pub(super) planned: Option<PartitionSet>,
     pub(super) unit: Unit,
     /// Whether the recorded loads are time spent. A fall may then mean that the worker has become

@@ -1,11 +1,14 @@
 //! The largest group for which plans are made.
 
-/// The most members for which plans are made, because the time to compute a plan and its size grow
-/// with the group. In a larger group, each member gets equally many partitions, whatever their
-/// load.
+/// The maximum number of members for which load balancing makes plans.
+///
+/// The limit exists because a plan's size, and the time to compute it, grow with the group. In a
+/// larger group, each member gets the same number of partitions, regardless of their load.
 pub const MAX_WORKERS: u32 = 1_000;
-/// The most partitions for which plans are made. Beyond it, as beyond [`MAX_WORKERS`], each member
-/// gets equally many partitions.
+/// The maximum number of partitions for which load balancing makes plans.
+///
+/// In a group with more partitions, each member gets the same number of them, just as in a group
+/// that exceeds [`MAX_WORKERS`].
 pub const MAX_PARTITIONS: u32 = 8_192;
 
 /// Returns whether a group is too large for plans, and so shares by count.

@@ -1,18 +1,20 @@
 //! Counts the consecutive failures of a partition or task that is restarted after each failure.
 //!
-//! Restarted work never says that it has recovered. It just does not fail again. A fixed waiting
-//! time would take work that fails slowly, as with a long timeout, for recovered before each
-//! failure. So the time grows with the length of the last failed run.
+//! Restarted work never signals that it has recovered. It simply does not fail again, so it counts
+//! as recovered once it has run for long enough. A fixed duration would not do: work that takes a
+//! long time to fail, for example because of a long timeout, would count as recovered before each
+//! of its failures. So the required time grows with the length of the last failed run.
 
 use core::time::Duration;
 
 use super::report::Failing;
 use crate::time::Instant;
 
-/// A run that lasts longer than this was healthy, even if it ends in a failure. So it does not
-/// lengthen the time that the next run needs to count as recovered.
+/// A run that lasts longer than this counts as healthy, even if it ends in a failure. Such a run
+/// does not increase the time for which the next run must last to count as recovered.
 const LONGEST_FAILED_RUN: Duration = Duration::from_secs(360);
-/// How much longer than twice its last failed run a restarted run must last to count as running.
+/// Restarted work counts as running once it has lasted for twice as long as its last failed run,
+/// plus this margin.
 const MARGIN: Duration = Duration::from_secs(2);
 
 /// Counts the consecutive failures of a partition or task, and decides when the work has recovered.
@@ -34,22 +36,23 @@ const MARGIN: Duration = Duration::from_secs(2);
 /// ```
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Streak {
-    /// The number of consecutive failures as of the latest one. The method `count` also considers a
-    /// recovery since then.
+    /// The number of consecutive failures at the time of the latest failure. Unlike the method
+    /// `count`, this field is not reset when the work recovers afterwards.
     count: u32,
     /// When the first of the consecutive failures happened.
     began: Instant,
     /// The time from the first failure to the third, or to the latest while there are fewer.
     onset: Duration,
-    /// How long the work had run before its latest failure, or zero if that run was healthy.
+    /// How long the work had run before its latest failure, or zero if that was longer than
+    /// [`LONGEST_FAILED_RUN`].
     last_run: Duration,
     /// When the work was restarted after its latest failure. `None` while it waits for its restart.
     restarted_at: Option<Instant>,
 }
 
 impl Streak {
-    /// How long restarted work must run to count as recovered, in addition to twice the length of
-    /// its last failed run.
+    /// The minimum time for which restarted work must run to count as recovered. Twice the length
+    /// of its last failed run is added to this.
     pub const RECOVERY: Duration = Duration::from_secs(60);
 
     /// Counts a failure.
@@ -58,7 +61,7 @@ impl Streak {
         if self.count == 1 {
             self.began = now;
         }
-        // The onset ends with the third failure, which makes the streak *persistent*.
+        // `onset` measures the time up to the third failure, so stop updating it after that.
         if self.count <= Failing::PERSISTENT {
             self.onset = now.saturating_duration_since(self.began);
         }
@@ -72,29 +75,36 @@ impl Streak {
         self.restarted_at.get_or_insert(now);
     }
 
-    /// Returns the number of consecutive failures. It is zero once the work has run for a minute
-    /// plus twice its last failed run.
+    /// Returns the number of consecutive failures, or zero if the work has recovered. Restarted
+    /// work has recovered once it has run for a minute plus twice the length of its last failed
+    /// run.
     pub fn count(&self, now: Instant) -> u32 {
         if self.run(now) < Self::RECOVERY + 2 * self.last_run { self.count } else { 0 }
     }
 
-    /// Returns whether an operator should see the failure. One or two failures show until the
-    /// restarted work has run for a minute. Three or more show until it has recovered.
+    /// Returns whether the failure should be shown to operators.
+    ///
+    /// After one or two consecutive failures, it is shown until the restarted work has run for a
+    /// minute. After three or more, it is shown until the work has [recovered](Self::count()).
     pub fn is_notable(&self, now: Instant) -> bool {
         let least = if self.run(now) < Self::RECOVERY { 1 } else { Failing::PERSISTENT };
         self.count(now) >= least
     }
 
-    /// Returns whether the restarted work has run for over twice as long as its last failed run,
-    /// plus two seconds. It has then probably got past the fault, and moving it to another worker
-    /// would only interrupt it.
+    /// Returns whether the restarted work seems to be running normally again.
+    ///
+    /// That is the case once it has run for more than twice the length of its last failed run, plus
+    /// two seconds. It has then probably got past the fault, and moving it to another worker would
+    /// only interrupt it.
     pub fn is_running(&self, now: Instant) -> bool {
         self.run(now) > 2 * self.last_run + MARGIN
     }
 
-    /// Returns the time from the first failure to the third, or to the latest while there are
-    /// fewer. It tells how long the work must be watched on another worker to see whether it fails
-    /// there too.
+    /// Returns the time from the first failure to the third, or to the latest one if there have
+    /// been fewer than three.
+    ///
+    /// If the work is moved to another worker, this time determines how long it must be watched to
+    /// see whether it fails there too.
     pub const fn onset(&self) -> Duration {
         self.onset
     }

@@ -1,4 +1,4 @@
-//! What a view says about load, failures and moves. `n-and-i inspect` shows it.
+//! Summarises a group's loads, failures and moves from its view, for `n-and-i inspect` to display.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -19,8 +19,9 @@ use crate::worker_id::WorkerId;
 pub struct Summary {
     /// Whether the group follows a plan.
     pub is_planned: bool,
-    /// Why the group gives each member equally many partitions instead. `None` if it follows a
-    /// plan, if no member has load balancing turned on, or if no planner has decided yet.
+    /// Why the group has fallen back to giving each member the same number of partitions. It is
+    /// `None` if the group follows a plan, if no member has load balancing turned on, or if no
+    /// planner has made a decision yet.
     pub by_count: Option<ByCount>,
     /// Every worker, members first.
     pub workers: Vec<WorkerLoad>,
@@ -55,9 +56,10 @@ pub struct WorkerLoad {
     pub planned: Option<PartitionSet>,
     /// Whether the worker [has slowed down](super::Diagnostic::SlowedDown).
     pub is_slow: bool,
-    /// Whether the worker has reported any recorded load since it started. If only other workers
-    /// have, its [`load`](Self::load) is no measurement, but zero or the load that its partitions
-    /// had elsewhere.
+    /// Whether the worker has reported any recorded load since it started.
+    ///
+    /// If it has not, but other workers have, its [`load`](Self::load) is not a real measurement.
+    /// That value is then either zero, or the load that its partitions had on other workers.
     pub has_recorded_load: bool,
 }
 
@@ -82,9 +84,9 @@ impl Summary {
     pub fn of(view: &View) -> Self {
         let mut census = Census::of(view);
         let mode = if census.members.iter().all(|member| member.report.weight.is_none()) {
-            // A member that follows plans publishes a weight. None does, so nobody updates the
-            // stored plan. It is left over from before load balancing was turned off, and its loads
-            // and moves are outdated.
+            // No member publishes a weight, so none has load balancing turned on, and nobody
+            // updates the stored plan. Any stored plan is left over from before load balancing was
+            // turned off. Ignore it, because its loads and moves are outdated.
             census.plan = super::plan::Plan::default();
             None
         } else if census.is_too_large() {
@@ -109,11 +111,12 @@ impl Summary {
     }
 }
 
-/// Returns how many partitions are unowned because of limits.
+/// Returns how many partitions are unowned because members have reached their limits.
 ///
-/// A plan states that number. By count, the registry sets each member a target number of partitions
-/// without regard to its limit, and the excess stays unowned. Either number may be outdated, so the
-/// result is capped at the partitions that are unowned now.
+/// If the group follows a plan, the plan's header contains that number. If it shares by count, the
+/// registry gives each member a target number of partitions without regard to the member's limit,
+/// and any partitions above the limit stay unowned. In both cases the number may be outdated, so it
+/// is capped at the number of partitions that are unowned now.
 fn without_room(census: &Census<'_>, is_planned: bool) -> u32 {
     let beyond_limit = |member: &DecodedWorker<'_>| {
         Some(member.view.target?.saturating_sub(member.report.max_partitions?.get()))

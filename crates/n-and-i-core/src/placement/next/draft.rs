@@ -1,12 +1,14 @@
-//! The next plan, while it is being made.
+//! The working copy of the next plan.
 //!
-//! The numeric planner knows workers only by index, and nothing of their history. A draft
-//! translates in both directions, and carries the previous plan over so that few partitions move:
+//! The numeric planner identifies workers only by index, and knows nothing about their history. A
+//! draft translates between worker ids and those indices. It also starts from the previous plan, so
+//! that few partitions move:
 //!
-//! - A member keeps its share.
-//! - A new member inherits the whole share of one departed member. So a rolling update moves each
-//!   partition once.
-//! - A vacancy keeps its share too.
+//! - A member keeps its *share*, the partitions that the previous plan assigned to it.
+//! - A new member inherits the whole share of one departed member, so that a rolling update moves
+//!   each partition only once.
+//! - A vacancy, which is a departed member's place that is held for a successor, keeps its share
+//!   too.
 
 mod limits;
 mod relocation;
@@ -23,15 +25,15 @@ use crate::placement::plan::{Move, PlannedShare};
 use crate::placement::planner::{self, Outcome, Partition, Worker};
 use crate::worker_id::WorkerId;
 
-/// The planner's input: the members in the order of the census (the decoded view), and then the
-/// vacancies.
+/// The input for the numeric planner. Its workers are the group's members, in the same order as in
+/// the [`Census`], followed by the vacancies.
 pub(super) struct Draft {
-    /// The id of each entry in `workers`. A vacancy has that of the departed member, or a
-    /// placeholder.
+    /// The id of each entry in `workers`. A vacancy has the id of the departed member, or a
+    /// placeholder if that member is unknown.
     ids: Vec<WorkerId>,
     pub(super) workers: Vec<Worker>,
-    /// Whether each worker was new when the draft began. The end of a probation also sets a
-    /// worker's `is_new`, but is no change of membership.
+    /// Each worker's `is_new` flag as it was when the draft began. It is saved here because the end
+    /// of a probation also sets `is_new`, and that must not be mistaken for a change of membership.
     has_joined: Vec<bool>,
     /// The most partitions that each worker can have.
     limits: Vec<usize>,
@@ -39,19 +41,20 @@ pub(super) struct Draft {
     pub(super) partitions: Vec<Partition>,
     /// Each partition's owner before this plan.
     previous: Vec<Option<WorkerId>>,
-    /// Whether any member had no share in the previous plan. Unlike a worker's `is_new`, this
-    /// includes a successor that inherits a share and has its predecessor's weight.
+    /// Whether any member had no share in the previous plan. This includes a successor that
+    /// inherits its predecessor's share and has the same weight, even though such a worker does not
+    /// have `is_new` set.
     pub(super) has_newcomer: bool,
     /// Each partition's fraction of the group's work.
     costs: Vec<f64>,
-    /// The partitions that the rules for failing work and slow workers have moved, before the
-    /// planner runs.
+    /// The partitions that were moved before the numeric planner runs, by the rules for failing
+    /// work and slow workers, each with the cause of its move.
     relocated: BTreeMap<u16, Cause>,
 }
 
 impl Draft {
-    /// Starts a draft from the previous plan. Partitions that no member or vacancy takes over, or
-    /// that exceed a member's limit, have no owner yet.
+    /// Starts a draft from the previous plan. A partition is left without an owner for now if no
+    /// member or vacancy takes it over, or if keeping it would exceed its member's limit.
     pub(super) fn new(census: &Census<'_>) -> Self {
         let partitions = census.partitions();
         let previous = vec![None; partitions.len()];
@@ -80,8 +83,9 @@ impl Draft {
         draft
     }
 
-    /// Gives each member its previous share, or that of one predecessor. Returns the shares of the
-    /// departed members that have no successor.
+    /// Adds the members to the draft. Each keeps its previous share, and a member without one
+    /// inherits the share of a departed member, if there is any. Returns the departed members'
+    /// shares that nobody has inherited.
     fn add_members<'a>(
         &mut self,
         census: &Census<'_>,
@@ -91,9 +95,9 @@ impl Draft {
         let mut own: Vec<_> =
             census.members.iter().map(|member| left.remove(&member.view.id)).collect();
         self.has_newcomer = own.iter().any(Option::is_none);
-        // The registry may have granted a successor some partitions before this plan. The successor
-        // then inherits the share that those belong to. With any other share, they would move a
-        // second time.
+        // The registry may already have granted a successor some of its predecessor's partitions.
+        // In that case, let the successor inherit the share that contains them. If it inherited any
+        // other share, those partitions would have to move a second time.
         for (share, member) in own.iter_mut().zip(&census.members) {
             if share.is_none()
                 && let Some(owned) = member.view.partitions.last()
@@ -109,26 +113,28 @@ impl Draft {
             let weight = member.report.weight.map(u32::from).or(before).unwrap_or(1);
             let mut worker = Worker::new(weight);
             worker.is_new = before != Some(weight);
-            // A member that is overdue with its renewals may have crashed, so it gets nothing more.
+            // A member that is overdue with its renewals may have crashed, so close it to further
+            // partitions.
             worker.is_closed = member.view.is_silent;
             self.add(member.view.id, worker, share);
         }
         departed.collect()
     }
 
-    /// Reserves a share for each of `count` vacancies. If there is a vacancy, it also pins all
-    /// owned partitions, so that balancing waits until the vacancies are filled or have expired.
+    /// Reserves a share for each of `count` vacancies. If there is any vacancy, this also pins all
+    /// partitions that have an owner, so that balancing is suspended until the vacancies are filled
+    /// or have expired.
     fn add_vacancies(&mut self, count: usize, departed: &[&PlannedShare]) {
-        // `departed` is in the order of departure. If there are fewer vacancies than that, the
-        // oldest have expired, so keep the last shares.
+        // `departed` is in the order of departure. If there are fewer vacancies than departed
+        // members, the oldest vacancies have expired, so keep only the last `count` shares.
         for share in &departed[departed.len().saturating_sub(count)..] {
             let mut vacancy = Worker::new(share.weight);
             vacancy.is_closed = true;
             self.add(share.worker, vacancy, Some(share));
         }
-        // The plan may know fewer departed members than there are vacancies, as when it was rebuilt
-        // after they left. Each further vacancy gets a placeholder id, and the planner reserves
-        // some of the unowned partitions for it.
+        // There may also be more vacancies than the plan has departed members, for example if the
+        // plan was rebuilt after they left. Give each remaining vacancy a placeholder id, so that
+        // the planner reserves some of the unowned partitions for it.
         let weight = self.workers.first().map_or(1, |worker| worker.weight);
         for index in departed.len()..count {
             self.add(WorkerId::from_u128(index as u128), Worker::new(weight), None);
@@ -138,9 +144,12 @@ impl Draft {
         }
     }
 
-    /// Appends a worker with its share. If the worker is closed, its partitions are pinned. At this
-    /// stage that means a vacancy, or a member that is overdue with its renewals. If a partition is
-    /// in two shares, the first one keeps it.
+    /// Appends a worker to the draft, and gives it the partitions of `share`, except any that an
+    /// earlier share has already claimed.
+    ///
+    /// If the worker is closed to further partitions, its own partitions are pinned to it. At this
+    /// stage, the only closed workers are vacancies and members that are overdue with their
+    /// renewals.
     fn add(&mut self, id: WorkerId, worker: Worker, share: Option<&PlannedShare>) {
         for partition in share.iter().flat_map(|share| share.partitions.iter()) {
             if let Some(entry) = self.partitions.get_mut(usize::from(partition))
@@ -157,9 +166,10 @@ impl Draft {
 
     /// Returns the partitions whose owner differs from the previous plan, each with its cause.
     pub(super) fn moves(&self, census: &Census<'_>, outcome: &Outcome) -> Vec<Move> {
-        // The planner's move counts as caused by load if it takes the partition from one worker,
-        // and gives it to another that has not just joined. A move from before the planner ran
-        // (`relocated`) has its own cause. All others are due to a change of membership.
+        // The default cause is a change of membership, with two exceptions. If the planner has
+        // taken a partition from one worker and given it to another that has not just joined, the
+        // cause is load. And a move that was made before the planner ran already has its cause in
+        // `relocated`.
         let mut causes = vec![Cause::Membership; self.partitions.len()];
         for step in outcome.moves.iter().filter(|step| step.from.is_some()) {
             if !self.has_joined[step.to] {
@@ -178,11 +188,12 @@ impl Draft {
         all.filter(|change| change.from != Some(change.to)).collect()
     }
 
-    /// Returns the new shares. The first `members` of the draft's workers are members, and the
-    /// others vacancies.
+    /// Returns the shares for the new plan. `members` is the number of members, which come first
+    /// among the draft's workers and are followed by the vacancies.
     ///
-    /// In the result the vacancies come first. A member that leaves later is then listed after
-    /// them, so the next draft finds the departed members in the order of their departure.
+    /// The result has the opposite order, with the vacancies first. A member that leaves later is
+    /// therefore listed after them, and the next draft finds the departed members in the order in
+    /// which they left.
     pub(super) fn into_shares(self, members: usize, outcome: &Outcome) -> Vec<PlannedShare> {
         let mut sets = vec![Vec::new(); self.ids.len()];
         for (partition, owner) in (0..=u16::MAX).zip(&outcome.owners) {
@@ -201,14 +212,15 @@ impl Draft {
     }
 }
 
-/// Returns the stored shares. Without any, rebuilds them from what the workers remember or own.
+/// Returns the shares of the stored plan. If it has none, rebuilds them from the planned partitions
+/// that the workers list in their notes, or from the partitions that they own.
 fn previous_shares(census: &Census<'_>) -> Vec<PlannedShare> {
     if !census.plan.shares.is_empty() {
         return census.plan.shares.clone();
     }
-    // Each worker publishes the set that it follows in its note, so notes outlive a lost plan. But
-    // if the group has shared by count since, those sets are outdated, and what the workers own is
-    // the better start.
+    // Each worker's note lists the partitions that the plan assigned to it, so a lost plan can be
+    // rebuilt from the notes. But if the group has since fallen back to sharing by count, those
+    // lists are outdated, and it is better to start from what the workers own.
     let was_by_count = matches!(census.mode, Some(Mode::ByCount(_)));
     let shares = census.workers().map(|worker| {
         let remembered = if was_by_count { None } else { worker.report.planned.as_ref() };

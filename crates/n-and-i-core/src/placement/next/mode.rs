@@ -1,9 +1,11 @@
 //! Decides whether a group follows a plan, or shares by count.
 //!
-//! A plan works only if every member follows it. Otherwise some partitions would be wanted by two
-//! workers, and others by none. So the whole group falls back on sharing by count if a member does
-//! not follow plans, or ignores its part. A member announces that it follows plans by publishing a
-//! weight in its note.
+//! A plan works only if every member follows it. Otherwise two workers would ask for some
+//! partitions, and no worker would ask for others. So if any member does not have load balancing
+//! turned on, or ignores its part of the plan, the whole group falls back to sharing by count,
+//! which gives each member the same number of partitions.
+//!
+//! A member announces that it follows plans by publishing a weight in its note.
 
 use alloc::collections::BTreeMap;
 
@@ -15,11 +17,11 @@ use crate::placement::periods::{Periods, elapsed};
 use crate::placement::plan::Plan;
 use crate::worker_id::WorkerId;
 
-/// How many intervals a member has to acknowledge a new part, by owning its partitions or by
-/// listing them in its note.
+/// How many intervals a member may take to acknowledge a new part of the plan. It acknowledges the
+/// part either by owning the part's partitions, or by listing them in its note.
 const INTERVALS_TO_FOLLOW: u64 = 3;
-/// For how many periods of load reports the group shares by count after a member has failed to
-/// acknowledge its part in time.
+/// How long the group shares by count after a member has failed to acknowledge its part in time, in
+/// periods (the time between two load reports).
 const SUSPENDED_PERIODS: u32 = 10;
 
 /// Returns the group's mode, or `None` to postpone the decision until more notes have arrived.
@@ -34,23 +36,26 @@ pub(super) fn decide(census: &Census<'_>, plan: &mut Plan) -> Option<Mode> {
     if census.is_too_large() {
         return Some(Mode::ByCount(ByCount::TooLarge));
     }
-    // The plan is gone, as after data loss, but notes still list the partitions that it assigned.
+    // If the plan is gone, for example after data loss, the members' notes may still list the
+    // partitions that it assigned. It is then rebuilt from those.
     let is_rebuilding = plan.shares.is_empty()
         && census.members.iter().any(|member| member.report.planned.is_some());
-    // Before the first plan, a member that owns partitions without having published a weight must
-    // have taken them by count. Later that proves nothing: a successor takes its predecessor's
-    // partitions before it has a note or a part.
+    // If there has never been a plan, a member that owns partitions but has published no weight
+    // must be sharing by count. Once a plan exists, that conclusion no longer holds, because a
+    // successor takes over its predecessor's partitions before it has a note or a part.
     let is_first_plan = plan.shares.is_empty() && !is_rebuilding;
-    // A note arrives a round trip after its worker has joined. Without a grace period, here half an
-    // interval, every new member would make the group share by count for a moment.
+    // Give each member without a weight a grace period of half an interval. A worker's note arrives
+    // one round trip after the worker has joined, so without the grace period, every new member
+    // would briefly make the group share by count.
     for DecodedWorker { view, .. } in
         census.members.iter().filter(|member| member.report.weight.is_none())
     {
         let since = census.plan.unannounced.get(&view.id).copied().unwrap_or(now);
         // A stamp identifies a write, so zero means that no part is stored for the member.
         let took_by_count = is_first_plan && view.part.stamp == 0 && !view.partitions.is_empty();
-        // A group that already shares by count for this reason grants no grace period. Otherwise it
-        // would follow a plan for that long, and then fall back again.
+        // Skip the grace period if the group already shares by count because a member has no
+        // weight. Otherwise the group would follow a plan for the length of the grace period, and
+        // then fall back again.
         let was_mixed = census.mode == Some(Mode::ByCount(ByCount::MixedGroup));
         if was_mixed || took_by_count || elapsed(since, now) >= periods.interval / 2 {
             plan.unannounced.clear();
@@ -61,9 +66,10 @@ pub(super) fn decide(census: &Census<'_>, plan: &mut Plan) -> Option<Mode> {
     if census.mode == Some(Mode::Planned) {
         plan.suspects = suspects(census);
     }
-    // One view proves nothing, because a part can be older than its member's duty to follow it. A
-    // worker that resumes after a short drain keeps its old part, but owns nothing yet, and its
-    // note may date from the drain. So a suspect gets another interval to catch up.
+    // Give a member that seems to ignore its part one more interval to catch up. A single view is
+    // not enough evidence, because the member may only just have become obliged to follow an old
+    // part. For example, a worker that resumes after a short drain still has its old part, but owns
+    // nothing yet, and its note may still be the one from the drain.
     if plan.suspects.values().any(|since| elapsed(*since, now) >= periods.interval) {
         plan.suspects.clear();
         plan.suspended_at = Some(now);
@@ -71,15 +77,16 @@ pub(super) fn decide(census: &Census<'_>, plan: &mut Plan) -> Option<Mode> {
     if plan.suspended_at.is_some() {
         return Some(Mode::ByCount(ByCount::NoPlan));
     }
-    // A lost plan is rebuilt from the sets in the notes, so wait for the missing notes.
+    // A lost plan is rebuilt from the partitions that the members list in their notes, so wait
+    // until the missing notes have arrived.
     if is_rebuilding && !plan.unannounced.is_empty() {
         return None;
     }
     Some(Mode::Planned)
 }
 
-/// Returns the members that ignore a part which is no longer new, each with the time at which a
-/// planner first saw that.
+/// Returns the members that are ignoring their part of the plan although they have had enough time
+/// to follow it. Each comes with the time at which a planner first noticed this.
 fn suspects(census: &Census<'_>) -> BTreeMap<WorkerId, u64> {
     let now = census.view.at.as_micros();
     let time_to_follow = INTERVALS_TO_FOLLOW * census.view.terms.interval_micros();
@@ -94,8 +101,9 @@ fn suspects(census: &Census<'_>) -> BTreeMap<WorkerId, u64> {
     suspects
 }
 
-/// Returns whether a worker renews its lease, but neither owns its part nor has acknowledged it by
-/// repeating the set in its note.
+/// Returns whether a worker ignores its part of the plan. That is the case if it keeps renewing its
+/// lease, but neither owns exactly the part's partitions, nor has acknowledged them by listing them
+/// in its note.
 fn ignores_part(DecodedWorker { view, report, part }: &DecodedWorker<'_>) -> bool {
     let set = part.as_ref().map(|part| &part.partitions);
     let differs =

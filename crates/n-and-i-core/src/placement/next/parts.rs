@@ -1,7 +1,7 @@
 //! Derives the workers' parts from a plan.
 //!
-//! Each part that is written makes its worker read it. So only the parts that have changed are
-//! proposed.
+//! Whenever a part is written, its worker has to read it again. So the planner writes only the
+//! parts that have changed.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -16,8 +16,9 @@ use crate::placement::part::Part;
 use crate::placement::plan::{Move, Plan};
 use crate::worker_id::WorkerId;
 
-/// Returns the encoded parts that differ from the stored ones, which also repairs damaged parts. If
-/// the group has not followed a plan until now, it returns all parts.
+/// Returns the encoded parts that need to be written: those that differ from the stored part, or
+/// whose stored part is damaged. If the group has not been following a plan until now, it returns
+/// all parts.
 ///
 /// `moves` are the moves of this plan. `too_hot` has the partitions whose load exceeds 1.1 times
 /// every worker's fair share.
@@ -31,7 +32,8 @@ pub(super) fn changed(
         too_hot.iter().filter_map(|index| u16::try_from(*index).ok()).collect();
     let sets: BTreeMap<_, _> =
         plan.shares.iter().map(|share| (share.worker, &share.partitions)).collect();
-    // A part need not list the third cause, a change of membership, which is the default.
+    // A part lists only these two causes. A move that it does not list is assumed to be due to a
+    // change of membership.
     let causes = [Cause::Load, Cause::Failure].map(|cause| {
         let affected = moves.iter().filter(|change| change.cause == cause);
         (cause, affected.map(|change| change.partition).collect::<PartitionSet>())
@@ -46,9 +48,9 @@ pub(super) fn changed(
         if census.mode == Some(Mode::Planned) && member.part.as_ref().is_some_and(is_current) {
             return None;
         }
-        // For each partition that the worker does not own yet, the part also has the earlier load,
-        // from which the worker continues to measure, and the cause of the move, which it logs. A
-        // part has room for only `MAX_LOADS` of these.
+        // Include two details for each partition that the worker does not own yet: its load so far,
+        // from which the worker continues the moving average, and the cause of the move, which the
+        // worker logs. A part has room for the details of only `MAX_LOADS` partitions.
         let arriving = set.difference(&member.view.partitions);
         let arriving = arriving.lowest(u32::try_from(MAX_LOADS).unwrap_or(u32::MAX));
         let loads = arriving

@@ -1,13 +1,14 @@
 //! Decides what the worker's note says, and when to publish it.
 //!
-//! Other workers read a note in the view. A note that changes the view's version makes them read
-//! the view again, to look up the owners of partitions or to compute a new plan. That is right for
-//! an address or a new failure, but too expensive for every load report. So a note is published
-//! with one of two urgencies.
+//! Other workers see a note when they read the view, the registry's snapshot of the group. If
+//! publishing a note changes the view's version, they read the view again, either to look up the
+//! owners of partitions or to compute a new plan. That is appropriate for an address or a new
+//! failure, but too expensive for every load report. So each note is published with an [`Urgency`],
+//! which says whether to change the version.
 //!
-//! The registry may also lose a note, as when a replica takes over from its server. So notes are
-//! numbered, each reply to a lease renewal has the number of the stored note, and the worker
-//! publishes again if that is not what it expects.
+//! The registry may also lose a note, for example in a failover to a replica. To detect that, notes
+//! are numbered, and each reply to a lease renewal contains the number of the stored note. If the
+//! number is not the expected one, the worker publishes its note again.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -26,11 +27,13 @@ use crate::worker_id::WorkerId;
 pub(super) enum Urgency {
     /// Planners see the note when they next read the view.
     Quiet,
-    /// The note changes the view's version, so that lookups and planners react.
+    /// Publishing the note changes the view's version, so that planners, and processes that look up
+    /// owners, read the view again.
     Loud,
 }
 
-/// The content of the worker's note apart from its loads, and the state of its publication.
+/// Holds everything in the worker's note except the loads, and tracks when the note needs to be
+/// published.
 #[derive(Clone, Debug)]
 pub(super) struct Author {
     address: Option<String>,
@@ -46,8 +49,8 @@ pub(super) struct Author {
     relist_at: Instant,
     /// The number of the latest note that was sent.
     number: u64,
-    /// What `acknowledged` was at the previous renewal. The next renewal must show at least this
-    /// number, or the registry has lost a note.
+    /// The value that `acknowledged` had at the previous renewal. If the reply to the next renewal
+    /// shows a lower number than this, the registry has lost a note.
     settled: u64,
     /// The number of the latest note that the registry has acknowledged.
     acknowledged: u64,
@@ -77,25 +80,28 @@ impl Author {
         &self.failing
     }
 
-    /// Makes a note due. If one is due already, the greater urgency counts.
+    /// Schedules the note to be published. If it is already scheduled, the greater urgency applies.
     pub(super) fn schedule(&mut self, urgency: Urgency) {
         self.due = self.due.max(Some(urgency));
     }
 
-    /// Publishes again if a renewal shows that the registry has lost the note. `stored` is the
-    /// number of the stored note, or zero if there is none. `is_publishing` says whether a note is
-    /// in flight, which would repair a loss anyway.
+    /// Schedules the note to be published again if a renewal shows that the registry has lost it.
     ///
-    /// Renewals and notes travel independently. The registry may answer a renewal, then store a
-    /// note, and the note's reply may still arrive first. So a renewal that lacks the latest note
-    /// proves nothing. It must only have the notes that were acknowledged before the previous
-    /// renewal.
+    /// `stored` is the number of the stored note according to the renewal's reply, or zero if there
+    /// is none. `is_publishing` says whether a note is already in flight, which would repair any
+    /// loss.
+    ///
+    /// Renewals and notes are independent requests, so their replies can arrive out of order: the
+    /// registry may answer a renewal and then store a note, and yet the reply to the note arrives
+    /// first. So it is not a sign of loss if a renewal does not show the latest note. It only has
+    /// to reflect the notes that were acknowledged before the previous renewal.
     pub(super) fn handle_renewal(&mut self, stored: u64, is_publishing: bool) {
         let has_settings = self.address.is_some() || self.weight.or(self.max_partitions).is_some();
         let has_content =
             has_settings || !self.failing.is_empty() || !self.listed_unreachable.is_empty();
-        // The first note was acknowledged only since the previous renewal, so this renewal may have
-        // been answered before it was stored.
+        // If the worker's first note was acknowledged after the previous renewal, the registry may
+        // have answered this renewal before storing that note. `stored == 0` then does not mean
+        // that the note was lost.
         let may_overtake_first = self.settled == 0 && self.acknowledged > 0;
         let is_missing = stored == 0 && has_content && !may_overtake_first;
         // The stored note is older than one that was acknowledged earlier, or has a number that
@@ -105,13 +111,13 @@ impl Author {
             self.schedule(Urgency::Loud);
         }
         self.settled = self.acknowledged;
-        // Number the next note above whatever is stored, so that the registry takes it for the
-        // newer one.
+        // Make sure that the next note has a higher number than the stored one, so that the
+        // registry accepts it as newer.
         self.number = self.number.max(stored);
     }
 
-    /// Brings the note's list of unreachable members up to date, at most once per `interval`. So a
-    /// flapping connection does not cause a stream of notes.
+    /// Updates the note's list of unreachable members. It does so at most once per `interval`, so
+    /// that a flapping connection does not cause a stream of notes.
     pub(super) fn list_unreachable(&mut self, now: Instant, interval: Duration) {
         if now >= self.relist_at && self.listed_unreachable != self.unreachable {
             self.listed_unreachable.clone_from(&self.unreachable);
@@ -120,26 +126,32 @@ impl Author {
         }
     }
 
-    /// Publishes again if the worker's own note, as found in a view, does not have its address.
-    /// Renewals show only the note's number, so they cannot reveal such damage.
+    /// Publishes the note again if `stored`, the worker's own note as found in a view, does not
+    /// contain the worker's address. Renewals cannot reveal such damage, because they show only the
+    /// note's number.
     pub(super) fn handle_stored(&mut self, stored: &Note) {
         if stored.address != self.address {
             self.schedule(Urgency::Loud);
         }
     }
 
-    /// Handles the registry's reply to a note. `stored` is the number of the note that it now has.
+    /// Handles the registry's reply to a published note. `stored` is the number of the note that
+    /// the registry now holds.
     pub(super) const fn handle_published(&mut self, stored: u64) {
         self.acknowledged = stored;
     }
 
-    /// Replaces the failures that the note lists, and makes a note due if the failing partitions or
-    /// their kinds of failure have changed.
+    /// Replaces the failures that the note lists. If the set of failing partitions or the kind of
+    /// any failure has changed, this also schedules the note to be published.
     ///
-    /// Only failures that have repeated often enough count. Of a partition's failures it keeps one,
-    /// and prefers work that is down as a whole, because only that is a reason to move the
-    /// partition. The second choice is work that runs again (`is_running`), and the last a failure
-    /// of only some tasks (`is_partial`).
+    /// A failure is listed only once it has occurred [`Failing::PERSISTENT`] times in a row. The
+    /// note lists one failure per partition. If a partition has several, the order of preference
+    /// is:
+    ///
+    /// 1. A failure of the whole partition, whose work is not running. Only this kind is a reason
+    ///    to move the partition.
+    /// 2. A failure after which the work is running again (`is_running`).
+    /// 3. A failure of only some of the partition's tasks (`is_partial`).
     pub(super) fn set_failures(&mut self, failures: impl IntoIterator<Item = Failing>) {
         let persistent =
             failures.into_iter().filter(|failure| failure.count >= Failing::PERSISTENT);
@@ -153,8 +165,9 @@ impl Author {
             failing.sort_by_key(|failure| (failure.is_partial, failure.is_running));
             failing.truncate(MAX_FAILING);
         }
-        // A growing count is no news, and waits for the next load report. A change in what fails is
-        // published at once, and triggers a plan if the worker follows plans.
+        // Publish at once if a different set of partitions fails, or fails in a different way. If
+        // the worker follows plans, that also triggers a new plan. A failure count that has merely
+        // increased can wait for the next load report.
         let key = |failure: &Failing| (failure.partition, failure.is_partial, failure.is_running);
         if failing.iter().map(key).ne(self.failing.iter().map(key)) {
             self.schedule(if self.weight.is_some() { Urgency::Loud } else { Urgency::Quiet });
@@ -162,8 +175,8 @@ impl Author {
         self.failing = failing;
     }
 
-    /// Returns the next note: the loads from `report`, with the worker's address, settings and
-    /// failures. Returns `None` if the text or the number is beyond what a note allows.
+    /// Builds the next note from the loads in `report` and the worker's address, settings and
+    /// failures. Returns `None` if the text or the sequence number exceeds the limits for a note.
     pub(super) fn compose(&self, report: Report) -> Option<partitions::Note> {
         let unreachable = self.listed_unreachable.clone();
         let mut text = Note { address: self.address.clone(), unreachable }.encode();

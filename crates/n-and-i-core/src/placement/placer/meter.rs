@@ -1,8 +1,10 @@
 //! Turns a worker's samples into smoothed loads.
 //!
-//! Samples add up over a period, and then update each partition's moving average. The average must
-//! survive a move, or the planner would lose sight of a hot partition whenever it has moved it. So
-//! the next owner's part carries the average, and that owner's meter continues from there.
+//! Samples are summed over a period, and each sum then updates its partition's moving average.
+//!
+//! The average must survive when a partition moves. Otherwise the planner would forget that a
+//! partition is hot every time it moved it. So the plan passes the average to the next owner in
+//! that owner's part, and the owner's meter continues from that value.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -22,7 +24,8 @@ pub(super) struct LoadMeter {
     /// Whether the amounts are time spent. The meter only passes this on in its reports.
     pub(super) is_time: bool,
     owned: BTreeMap<u16, Gauge>,
-    /// The loads with which partitions start when this worker comes to own them.
+    /// The initial loads for partitions that this worker does not own yet. A partition's moving
+    /// average starts from this value when it arrives.
     awaited: BTreeMap<u16, (Unit, Load)>,
 }
 
@@ -30,7 +33,7 @@ pub(super) struct LoadMeter {
 #[derive(Clone, Copy, Debug, Default)]
 struct Gauge {
     load: Load,
-    /// What was recorded in the current period, and over how long.
+    /// The amount recorded so far in the current period. `time` is how long it took to record.
     amount: f64,
     time: Duration,
     /// Whether the partition has counted as failing at any sample of the current period.
@@ -46,17 +49,17 @@ impl LoadMeter {
             .filter(|(_, load)| load.is_known())
     }
 
-    /// Remembers the loads that the part carries, until the worker owns their partitions. Forgets
-    /// those of partitions that the part no longer lists.
+    /// Saves the loads from the worker's part of the plan, to be used once the worker owns those
+    /// partitions. Drops the saved loads of partitions that the part no longer lists.
     pub(super) fn inherit(&mut self, part: &Part) {
         self.awaited
             .extend(part.loads.iter().map(|(partition, load)| (*partition, (part.unit, *load))));
         self.awaited.retain(|partition, _| part.partitions.contains(*partition));
     }
 
-    /// Adds a sample: the amounts that the partitions have recorded within `time`. A partition that
-    /// `amounts` does not list counts as no longer owned. `failing` has the partitions whose work
-    /// has failed and not yet recovered.
+    /// Adds a sample. `amounts` is the load that each partition has recorded during `time`, and any
+    /// partition that it does not list is treated as no longer owned. `failing` contains the
+    /// partitions whose work has failed and not yet recovered.
     pub(super) fn add(
         &mut self,
         unit: Unit,
@@ -75,21 +78,22 @@ impl LoadMeter {
                 Some(gauge) => {
                     Gauge { amount: gauge.amount + amount, time: gauge.time + time, ..gauge }
                 }
-                // Discard the first sample of a partition. It covers an unknown time, and includes
-                // the backlog that built up during the move.
+                // Discard the first sample of a newly owned partition. It is unknown how much time
+                // that sample covers, and it includes the backlog that built up during the move.
                 None => Gauge { load: self.awaited(partition), ..Gauge::default() },
             };
             let has_failed = gauge.has_failed || failing.contains(partition);
             self.owned.insert(partition, Gauge { has_failed, ..gauge });
         }
-        // Keep the loads of partitions that are no longer owned. If the lease has expired, the same
-        // partitions come back, without a new part that would carry their loads.
+        // Save the loads of partitions that the worker no longer owns. If it lost them because its
+        // lease expired, it gets the same partitions back, and there will be no new part of the
+        // plan to supply their loads.
         self.awaited
             .extend(before.into_iter().map(|(partition, gauge)| (partition, (unit, gauge.load))));
     }
 
-    /// Returns the load with which a partition starts on this worker. It is unknown if none is
-    /// remembered, or only one in another unit.
+    /// Returns the load with which a partition starts on this worker. That is [`Load::UNKNOWN`] if
+    /// no load was saved for the partition, or if the saved load is in a different unit.
     fn awaited(&self, partition: u16) -> Load {
         let entry = self.awaited.get(&partition).filter(|(unit, _)| *unit == self.unit);
         entry.map_or(Load::UNKNOWN, |(_, load)| *load)
@@ -103,17 +107,21 @@ impl LoadMeter {
             let time = mem::take(&mut gauge.time);
             let rate = amount / time.as_secs_f64();
             let has_failed = mem::take(&mut gauge.has_failed);
-            // Failing work records less load than its demand. If that lowered the average, its
-            // worker would look idle, and would get more work.
+            // If the work failed during this period, let the sample raise the average, but not
+            // lower it. Failing work records less load than it really has, so its worker would
+            // otherwise look idle, and be given more work.
             if !has_failed || rate > gauge.load.rate() {
                 gauge.load.observe(rate, time.div_duration_f64(period));
             }
         }
     }
 
-    /// Returns the loads for the worker to publish: the heaviest [`MAX_LOADS`], and the mean of the
-    /// others. `planned` is the worker's part. The report includes those of its partitions that
-    /// have not arrived, so that their loads survive a loss of the plan.
+    /// Returns the loads for the worker to publish: the heaviest [`MAX_LOADS`] individually, and
+    /// the mean of the rest.
+    ///
+    /// `planned` is the set of partitions that the plan assigns to the worker. The report also
+    /// covers those that the worker does not own yet, so that their loads are not forgotten if the
+    /// plan is lost.
     pub(super) fn report(&self, planned: Option<PartitionSet>) -> Report {
         let is_missing = |partition: &u16| !self.owned.contains_key(partition);
         let missing = planned.iter().flat_map(PartitionSet::iter).filter(is_missing);

@@ -1,10 +1,11 @@
-//! The computation of a plan as a job that borrows nothing.
+//! Packages the computation of a plan as a self-contained job, which borrows nothing from the
+//! worker.
 //!
 //! Planning takes milliseconds in a large group. Code that keeps the worker behind a lock can run
 //! the job outside that lock, so that the renewals of the worker's lease do not wait for it.
 //!
-//! The job starts from the view. Its result is a *proposal*, the request to store the plan, with a
-//! part for each worker whose part changes.
+//! The job's input is a view of the group. Its result is a *proposal*: the request that stores the
+//! new plan, together with the workers' parts that have changed.
 
 use alloc::string::String;
 
@@ -33,13 +34,13 @@ pub struct Planned(pub(super) Option<Proposed>);
 pub(super) struct Proposed {
     pub(super) proposal: Proposal,
     pub(super) outline: Outline,
-    /// The planner's own part, as it will be stored. A new member follows it without waiting for
-    /// the registry's reply.
+    /// The encoded part of the plan for the worker that computed it. If that worker is a new
+    /// member, it follows this part without waiting for the registry's reply.
     pub(super) own_part: Option<String>,
 }
 
-/// What the planner remembers of its proposal, to update its own state and to log once the registry
-/// has accepted it.
+/// The details of a proposed plan that the planner keeps while the request is in flight. Once the
+/// registry has accepted the plan, the planner uses them to update its own state, and for logging.
 #[derive(Clone, Debug)]
 pub(super) struct Outline {
     pub(super) header: Header,
@@ -57,13 +58,14 @@ impl Planning {
         Planned(self.propose())
     }
 
-    /// Returns `None` while the registry recovers from data loss, or if the plan is too large to
-    /// store.
+    /// Computes the proposal. Returns `None` while the registry recovers from data loss, or if the
+    /// plan is too large to store.
     fn propose(&self) -> Option<Proposed> {
         let NextPlan { header, body, parts, moves, replaces_damaged } = next_plan(&self.view)?;
         let own = parts.iter().find(|(worker, _)| *worker == self.planner).map(|(_, text)| text);
-        // The proposal has only the parts that change. If this worker's is not among them, take the
-        // stored one: another planner may have written it since this worker's latest renewal.
+        // `parts` contains only the parts that change. If this worker's part is not among them,
+        // take the stored one from the view. The worker may not have seen it yet, because another
+        // planner may have written it since the worker's latest renewal.
         let stored = self.view.workers.iter().find(|worker| worker.id == self.planner);
         let own_part = own.or(stored.map(|worker| &worker.part.text)).cloned();
         let has_part = own.is_some();

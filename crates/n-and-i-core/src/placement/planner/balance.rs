@@ -1,25 +1,27 @@
 //! The local search that brings workers back to their fair share.
 //!
-//! An optimal assignment is expensive to find, and would move most partitions. So the search starts
-//! from the current one, and corrects only the workers that are outside their *tolerance*, a band
-//! around their fair share of the load. It moves single partitions for as long as that helps, and
-//! only then tries to exchange a heavy partition for lighter ones, which costs several moves. Its
-//! time is bounded by a budget of steps, not by a clock, so that the result does not depend on the
-//! machine's speed.
+//! An optimal assignment would be expensive to find, and would move most partitions. So the search
+//! starts from the current assignment, and corrects only the workers whose load is outside their
+//! *tolerance*, a band around their fair share. It moves single partitions for as long as that
+//! helps. Only then does it try to exchange a heavy partition for lighter ones, which takes several
+//! moves.
+//!
+//! The search is limited by a budget of steps instead of a timeout, so that the result does not
+//! depend on the speed of the machine.
 
 use super::assignment::WorkingAssignment;
 use super::problem::Reason;
 use super::tolerance::{STEADY, Tolerance};
 use super::transfer::{self, Transfer, WorkerPair};
 
-/// The search steps allowed per plan, and in addition per partition. A step takes a few
-/// nanoseconds.
+/// The number of search steps allowed for one plan is `BASE_BUDGET`, plus `BUDGET_PER_PARTITION`
+/// for each partition. A step takes a few nanoseconds.
 const BASE_BUDGET: usize = 200_000;
 const BUDGET_PER_PARTITION: usize = 150;
 /// The steps that each move takes from the budget, for the work of keeping the assignment sorted.
 const STEPS_PER_MOVE: usize = 40;
-/// How many possible transfers, each with a different other worker, are compared before the best
-/// one is made.
+/// How many candidate transfers the search compares before it makes the best one. Each candidate is
+/// with a different partner worker.
 const OFFERS: usize = 4;
 
 #[derive(Clone, Copy)]
@@ -34,7 +36,7 @@ enum Search {
 struct Balancer<'a, 'b> {
     assignment: &'a mut WorkingAssignment<'b>,
     level: f64,
-    /// Each worker's thresholds for its distance from the level.
+    /// For each worker, how far its load may be from `level` before it is corrected.
     tolerances: &'a [Tolerance],
     /// The steps that are left.
     budget: usize,
@@ -68,8 +70,8 @@ impl Balancer<'_, '_> {
         } else {
             (Reason::Underloaded, -1.0, tolerance.below)
         };
-        // An exchange interrupts several partitions, so it also needs a distance from the level
-        // that noise cannot explain (`certain`).
+        // An exchange interrupts several partitions. So make one only if the worker is also further
+        // from the level than noise could explain (`certain`).
         let mut limit = match search {
             Search::Single => band,
             Search::Exchange => band.max(tolerance.certain),
@@ -80,8 +82,9 @@ impl Balancer<'_, '_> {
             self.apply(transfer, reason);
             has_moved = true;
             match search {
-                // Once a correction has begun, go on until the worker is well inside its band. At
-                // the edge, it would soon cross it again.
+                // Once a correction has begun, continue until the worker is well inside its
+                // tolerance band. If it stopped at the edge of the band, the worker would soon be
+                // outside it again.
                 Search::Single => limit = tolerance.settled,
                 // After an exchange, single moves may help again, and they are cheaper.
                 Search::Exchange => break,
@@ -90,9 +93,9 @@ impl Balancer<'_, '_> {
         has_moved
     }
 
-    /// Returns the best transfer between `worker` and one other worker, among the first [`OFFERS`]
-    /// that are found. An overloaded worker tries the idlest workers first, and an underloaded one
-    /// the busiest.
+    /// Returns the best transfer between `worker` and one other worker, comparing only the first
+    /// [`OFFERS`] candidates that it finds. If `worker` is overloaded, the idlest workers are tried
+    /// first. If it is underloaded, the busiest are.
     fn find(&mut self, worker: usize, reason: Reason, search: Search) -> Option<Transfer> {
         let assignment = &*self.assignment;
         let ranking = &assignment.ranking;
@@ -104,8 +107,8 @@ impl Balancer<'_, '_> {
         let offers = ranking.iter().zip(ranking.iter().rev()).map_while(|(&idle, &busy)| {
             let (from, to) =
                 if reason == Reason::Overloaded { (worker, idle) } else { (busy, worker) };
-            // The workers are sorted, so once the gap is too small to be worth a move, it is for
-            // all further ones too.
+            // Stop as soon as the gap between the two workers is too small to be worth a move. The
+            // workers are sorted, so the gap is too small for all remaining ones as well.
             if self.budget == 0 || bins[from].busy - bins[to].busy <= margin {
                 return None;
             }

@@ -1,4 +1,5 @@
-//! Turns limits on the number of partitions into fair shares that the workers can reach.
+//! Adjusts the workers' weights, so that each worker can reach its fair share without exceeding its
+//! limit of partitions.
 
 use alloc::vec::Vec;
 
@@ -8,12 +9,13 @@ use super::problem::Worker;
 /// express fractions of a share.
 const MEAN_WEIGHT: u64 = 64;
 
-/// Lowers the weight of each worker whose limit is below its share by weight, and passes the rest
-/// on to the others.
+/// Lowers the weight of each worker whose limit of partitions is below the number that its weight
+/// would give it. The weight that is taken away is distributed among the other workers.
 ///
-/// Otherwise such a worker would always be below its share of the load. It cannot take more
-/// partitions, so the planner would give it the hottest ones instead. Returns `None` if no worker's
-/// limit is below its share.
+/// Without this adjustment, such a worker would always be below its fair share of the load. Since
+/// it cannot take more partitions, the planner would give it the hottest ones instead.
+///
+/// Returns `None` if no worker needs an adjustment.
 pub(super) fn adjust_weights(
     workers: &[Worker],
     limits: &[usize],
@@ -33,9 +35,10 @@ pub(super) fn adjust_weights(
     let total = MEAN_WEIGHT * workers.len() as u64;
     let mut left = total;
     let mut adjusted = workers.to_vec();
-    // Each worker gets its part of the weight that is left, but no greater a fraction of the total
-    // than its limit is of the partitions. Because the tightest come first, what they cannot take
-    // goes to workers that have room for it.
+    // Give each worker its proportional part of the remaining weight, but cap it: a worker that may
+    // own only a certain fraction of the partitions gets at most that fraction of the total weight.
+    // The workers with the tightest limits come first, so the weight that they cannot take goes to
+    // workers that have room for it.
     for index in order {
         let by_weight = left * weight(index) / weights_left;
         let share = by_weight.min(total * limit(index) / partitions as u64);

@@ -9,10 +9,12 @@ use crate::placement::load::Load;
 pub struct Worker {
     /// Its relative capacity. Zero counts as one.
     pub weight: u32,
-    /// Whether it has joined or changed its weight since the last plan. The planner then also moves
-    /// idle partitions, which it otherwise leaves alone, so that the worker gets its share.
+    /// Whether the worker has joined or changed its weight since the last plan. The planner
+    /// normally leaves idle partitions alone, but moves them too if that is needed to give a new
+    /// worker its share.
     pub is_new: bool,
-    /// Whether to give it no further partitions, except those that would otherwise have no owner.
+    /// Whether the worker is closed to further partitions. A closed worker receives a partition
+    /// only if that partition would otherwise have no owner.
     pub is_closed: bool,
 }
 
@@ -28,7 +30,8 @@ impl Worker {
     }
 }
 
-/// A partition to place. Workers are named by their index, and indices out of range are ignored.
+/// A partition to place. Its fields refer to workers by index, and any index that is out of range
+/// is ignored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Partition {
     /// Its smoothed load.
@@ -37,7 +40,8 @@ pub struct Partition {
     pub owner: Option<usize>,
     /// Workers that must not own it, unless no other worker can.
     pub avoid: Vec<usize>,
-    /// Whether it stays with its current owner, even one that it should avoid.
+    /// Whether the partition must stay with its current owner, even if that worker is listed in
+    /// `avoid`.
     pub is_pinned: bool,
 }
 

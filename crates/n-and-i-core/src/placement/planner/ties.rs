@@ -1,10 +1,12 @@
 //! Chooses which of a worker's equally heavy partitions move.
 //!
-//! Among equally heavy partitions, the planner's search for moves takes those with neighbouring
-//! numbers. While loads are unknown or zero, all are equal, so a new worker would get a contiguous
-//! range. Consecutive ids fall into consecutive partitions, so an application with only a few
-//! tasks, such as the rows of a small table, would have all of them on one worker. This step
-//! exchanges the chosen partitions for evenly spaced ones.
+//! When partitions are equally heavy, the planner's search moves those with neighbouring numbers.
+//! While loads are unknown or zero, all partitions are equally heavy, so a new worker would get a
+//! contiguous range of them.
+//!
+//! That is a problem for an application with only a few tasks, such as the rows of a small table.
+//! Consecutive ids map to consecutive partitions, so all of its tasks would end up on one worker.
+//! This step therefore replaces the chosen partitions with evenly spaced ones.
 
 use alloc::vec::Vec;
 
@@ -18,8 +20,8 @@ use crate::partitions::spread::{self, MAX_SPREAD_PARTITIONS};
 pub(super) fn spread_moves(assignment: &mut WorkingAssignment<'_>) {
     let partitions = assignment.partitions;
     let costs = assignment.costs;
-    // With very many partitions, keep the contiguous ranges, because Redis blocks while it parses a
-    // set of partitions, range by range.
+    // With very many partitions, keep the contiguous ranges. Redis parses a set of partitions one
+    // range at a time, and blocks while it does so, which makes a scattered set expensive.
     if partitions.len() > MAX_SPREAD_PARTITIONS as usize {
         return;
     }
@@ -37,8 +39,8 @@ pub(super) fn spread_moves(assignment: &mut WorkingAssignment<'_>) {
     }
 }
 
-/// Chooses anew which of `equals`, equally heavy partitions of `owner`, move. Each receiver gets as
-/// many of them as before, but evenly spaced ones.
+/// Reselects which of the partitions in `equals` move. They must all belong to `owner` and be
+/// equally heavy. Each receiver gets as many of them as before, but they are now evenly spaced.
 fn spread_among(assignment: &mut WorkingAssignment<'_>, owner: usize, mut equals: Vec<usize>) {
     let mut moves = Vec::new();
     for &index in &equals {
@@ -49,9 +51,9 @@ fn spread_among(assignment: &mut WorkingAssignment<'_>, owner: usize, mut equals
     }
     moves.sort_by_key(|&(receiver, _)| receiver);
     for received in moves.chunk_by(|a, b| a.0 == b.0) {
-        // The lowest partition, `equals[0]`, shifts the pattern, so that different owners do not
-        // give up neighbouring partitions. Remove from the back, so that the remaining positions
-        // stay valid.
+        // Offset the pattern by the lowest partition number, `equals[0]`, so that different owners
+        // do not give up neighbouring partitions. Go through the positions in reverse, so that
+        // removing one does not invalidate the rest.
         let positions = spread::positions(equals.len(), received.len(), equals[0]).rev();
         for (at, &(receiver, reason)) in positions.zip(received) {
             let index = equals.remove(at);

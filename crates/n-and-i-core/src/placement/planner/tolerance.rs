@@ -1,38 +1,41 @@
 //! How far each worker may be from its fair share before partitions move.
 //!
 //! Measured loads are noisy, and each move interrupts work. With a fixed tolerance, the planner
-//! would either chase noise or ignore a real imbalance. So the tolerance follows from the variances
-//! that the loads carry.
+//! would either chase noise or ignore a real imbalance. So the tolerance is derived from the
+//! estimated variances of the loads.
 //!
 //! # Derivation
 //!
-//! A worker of weight `w` is as busy as the sum of its partitions' costs, divided by `w`. The level
-//! is about the sum of all costs, divided by the sum of all weights, `W`. Take the errors of the
-//! costs to be independent, so that their variances add up: to `v` for the worker's partitions, and
-//! to `V` for all. Dividing a quantity by `w` divides its variance by `w²`. So the distance
-//! `busy - level` has the variance
+//! For a worker of weight `w`, `busy` is the sum of its partitions' costs, divided by `w`. The fair
+//! value, `level`, is about the sum of all costs, divided by the sum of all weights, `W`.
+//!
+//! Assume that the errors of the costs are independent, so that their variances add up. Let `v` be
+//! the sum of the variances of the worker's partitions, and `V` the sum over all partitions.
+//! Dividing a quantity by `w` divides its variance by `w²`, so the distance `busy - level` has the
+//! variance
 //!
 //! ```text
 //! v / w² + V / W²
 //! ```
 //!
-//! This leaves out that the worker's costs are part of the level too, which errs towards a wider
-//! tolerance. A distance of [`LASTING`] standard errors is more than a burst.
+//! This formula ignores that the worker's own costs also contribute to the level, which errs on the
+//! side of a wider tolerance. A distance of [`LASTING`] standard errors is considered too large to
+//! be a burst.
 //!
-//! But `v` is itself estimated from a few samples, and every worker is tested in every plan. Sooner
-//! or later some worker has a large distance and a small `v` by chance. So a second term uses an
-//! estimate that no single worker can distort. With `m` the median of `v / w` over the workers, a
-//! *typical* worker of weight `w` has the variance `m / w`. The two terms are combined like
-//! independent errors:
+//! However, `v` is itself estimated from only a few samples, and every worker is tested in every
+//! plan. Sooner or later, some worker will have a large distance and a small `v` purely by chance.
+//! So the threshold has a second term, based on an estimate that no single worker can distort. If
+//! `m` is the median of `v / w` over all workers, a *typical* worker of weight `w` has the variance
+//! `m / w`. The two terms are combined like independent errors:
 //!
 //! ```text
 //! certain² = LASTING² · (v / w² + V / W²) + BEYOND_CHANCE² · m / w
 //! ```
 //!
-//! If the loads of the partitions differ by no more than noise, only a distance beyond `certain`
-//! moves anything. If they do differ, or a new worker needs its share, the imbalance is real. The
-//! tolerance is then [`STEADY`], widened a little for noise. The factors are tuning choices, and do
-//! not follow from this model.
+//! If the partitions' loads differ by no more than noise, partitions move only when a worker's
+//! distance exceeds `certain`. If the loads differ by more, or a new worker needs its share, the
+//! imbalance is real. The tolerance is then [`STEADY`], widened a little for noise. The constant
+//! factors are tuning choices, and do not follow from this model.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -43,12 +46,14 @@ use crate::placement::load::square_root;
 
 /// The tolerance under steady load, as a fraction of the fair share.
 pub(super) const STEADY: f64 = 0.08;
-/// If the imbalance is real, noise widens the tolerance only up to these fractions above and below
-/// the fair share. The lower side is wider, because too little load does less harm than too much.
-/// `MAX_ABOVE` also caps the improvement that a move must bring.
+/// The widest that noise can make the tolerance when an imbalance is known to be real, as fractions
+/// of the fair share: `MAX_ABOVE` above it, and `MAX_BELOW` below it. More is tolerated below,
+/// because too little load does less harm than too much. `MAX_ABOVE` also caps the minimum
+/// improvement that is required of a move.
 const MAX_ABOVE: f64 = 0.1;
 const MAX_BELOW: f64 = 0.2;
-/// A distance of this many standard errors of a typical worker practically never occurs by chance.
+/// The number of standard errors by which a typical worker practically never deviates from its fair
+/// share by chance.
 const BEYOND_CHANCE: f64 = 5.0;
 /// The least improvement that is worth a move under steady load, as a fraction of the fair share.
 const MIN_MARGIN: f64 = 0.01;
@@ -59,20 +64,21 @@ pub(super) struct Tolerance {
     pub(super) above: f64,
     /// The deficit at which the worker takes partitions.
     pub(super) below: f64,
-    /// The distance that noise cannot explain, and at least the fraction [`STEADY`] of the level.
-    /// Only that justifies exchanging a heavy partition for lighter ones, which takes several
-    /// moves.
+    /// The distance beyond which noise can be ruled out as the cause. It is at least [`STEADY`]
+    /// times the level. Exchanging a heavy partition for lighter ones takes several moves, so that
+    /// is done only beyond this distance.
     pub(super) certain: f64,
-    /// The distance at which a correction ends. Unless the noise is high, it is well below `above`
-    /// and `below`, because a worker left at one of those thresholds would soon cross it again.
+    /// Once a correction has begun, it continues until the worker is within this distance. Unless
+    /// the noise is high, this is well below `above` and `below`, because a worker that was left at
+    /// one of those thresholds would soon cross it again.
     pub(super) settled: f64,
     /// The least improvement that is worth a move.
     pub(super) margin: f64,
 }
 
 pub(super) fn of_workers(assignment: &WorkingAssignment<'_>, demand: &Demand) -> Vec<Tolerance> {
-    // In the terms of the derivation, `variances` holds each worker's `v / w`. `median` is `m`,
-    // `capacity` is `W`, `total` is `V`, and `per_cost` is `1 / w`.
+    // In the notation of the module's documentation, `variances` holds each worker's `v / w`,
+    // `median` is `m`, `capacity` is `W`, `total` is `V`, and `per_cost` is `1 / w`.
     let mut variances = vec![0.0; assignment.bins.len()];
     for (variance, &owner) in demand.variances.iter().zip(&assignment.owners) {
         variances[owner] += variance * assignment.bins[owner].per_cost;
@@ -87,8 +93,9 @@ pub(super) fn of_workers(assignment: &WorkingAssignment<'_>, demand: &Demand) ->
         let chance = LASTING * LASTING * distance_variance
             + BEYOND_CHANCE * BEYOND_CHANCE * typical * typical;
         let certain = square_root(chance).max(STEADY * level);
-        // `noise` widens the thresholds by two typical standard errors, as a fraction of the level.
-        // It is zero while a worker is new, or that worker would stop short of its full share.
+        // `noise` widens the thresholds by two standard errors of a typical worker, expressed as a
+        // fraction of the level. It is zero while the group has a new worker, because wider
+        // thresholds would leave that worker short of its full share.
         let noise = if demand.has_new_worker { 0.0 } else { 2.0 * typical / level };
         let margin = level * (MIN_MARGIN + noise).min(MAX_ABOVE);
         if demand.is_reliable || demand.has_new_worker {
@@ -96,9 +103,10 @@ pub(super) fn of_workers(assignment: &WorkingAssignment<'_>, demand: &Demand) ->
             let below = level * (STEADY + noise).min(MAX_BELOW);
             Tolerance { above, below, certain, settled: margin.max(STEADY / 2.0 * level), margin }
         } else {
-            // The loads differ by no more than noise, so act only beyond `certain`. A load that has
-            // only just risen that far is still underestimated by its moving average. So a
-            // correction then goes all the way to the level.
+            // The loads differ by no more than noise, so correct a worker only if its distance
+            // exceeds `certain`. When a load has only just risen that far, its moving average still
+            // underestimates it. So let the correction go all the way to the level
+            // (`settled: 0.0`).
             Tolerance { above: certain, below: certain, certain, settled: 0.0, margin }
         }
     });

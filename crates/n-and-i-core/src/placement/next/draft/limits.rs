@@ -1,8 +1,8 @@
 //! Keeps each worker within its limit of partitions.
 //!
-//! A worker may publish a limit, and failover adds a bound of its own. The numeric planner needs
-//! room for every partition. If the limits leave too little, the partitions that do not fit go to
-//! an imaginary extra worker, which means that they stay unowned.
+//! A worker may publish a limit, and failover may lower the limits further. The numeric planner
+//! requires that the limits leave room for every partition. If they do not, the partitions that do
+//! not fit are assigned to an imaginary extra worker, which means that they stay unowned.
 
 use alloc::vec::Vec;
 
@@ -10,22 +10,25 @@ use super::Draft;
 use crate::placement::census::{Census, DecodedWorker};
 use crate::placement::planner::{self, Outcome, Worker};
 
-/// Failover fills no worker beyond this multiple of its fair count, which bounds how much work it
-/// can pile on one healthy worker. Two is the least that lets one of two equal workers take over
-/// from the other.
+/// Failover gives no worker more than this multiple of its fair count, which is the number of
+/// partitions that it would have by weight alone. This limits how much work can pile up on one
+/// healthy worker. Two is the smallest factor that lets one of two equal workers take over all
+/// partitions of the other.
 const MAX_FAIR_COUNTS: usize = 2;
 
 impl Draft {
-    /// Reads the members' limits, and leaves the partitions beyond a member's limit without an
-    /// owner, for the planner to place.
+    /// Reads each member's limit of partitions. If a member has more partitions than its limit, the
+    /// excess ones lose their owner, so that the planner places them elsewhere.
     pub(super) fn apply_limits(&mut self, census: &Census<'_>) {
         let limit = |worker: &DecodedWorker<'_>| {
             worker.report.max_partitions.map_or(usize::MAX, |max| max.get() as usize)
         };
-        // A vacancy, or a member whose note (its published settings) has not arrived, has no known
-        // limit. It will probably be configured like the other workers, so assume their highest
-        // limit, but take no partitions away from it on that guess. A worker that follows plans
-        // always publishes a weight, so a weight shows that its note has arrived.
+        // The limit is unknown for a vacancy, and for a member whose note has not arrived yet. Such
+        // a worker is probably configured like the others, so assume the highest of their limits.
+        // Since that is only a guess, never take partitions away because of it.
+        //
+        // To tell whether a note has arrived, look for a weight, which every worker that follows
+        // plans publishes.
         let announced = census.workers().filter(|worker| worker.report.weight.is_some());
         let assumed = announced.map(limit).max().unwrap_or(usize::MAX);
         let counts = self.counts();
@@ -50,8 +53,9 @@ impl Draft {
         self.limits.iter().zip(counts).map(|(limit, count)| limit.saturating_sub(count)).collect()
     }
 
-    /// Returns how many more partitions each worker can take from workers that are in trouble: as
-    /// many as its limit allows, up to twice its fair count.
+    /// Returns how many more partitions each worker can take from failing or slow workers. A worker
+    /// may neither exceed its own limit, nor end up with more than twice its [fair
+    /// count](Self::fair_count).
     pub(crate) fn bounded_rooms(&self) -> Vec<usize> {
         let workers = self.rooms().into_iter().zip(self.counts()).zip(self.fair_counts());
         let bounded = workers.map(|((room, count), fair_count)| {
@@ -60,25 +64,26 @@ impl Draft {
         bounded.collect()
     }
 
-    /// Lowers the limits to the [bounded rooms](Self::bounded_rooms), so that balancing also fills
-    /// no worker beyond twice its fair count. Failover calls this while any worker has failures on
-    /// record.
+    /// Lowers the workers' limits according to [`bounded_rooms`](Self::bounded_rooms), so that
+    /// ordinary balancing does not fill a worker beyond twice its fair count either. Failover calls
+    /// this as long as it has a record of failures for any worker.
     pub(crate) fn bound_planner(&mut self) {
         let rooms = self.bounded_rooms();
         let unowned = self.partitions.iter().filter(|partition| partition.owner.is_none()).count();
-        // If most workers have low limits, the others need more than twice their fair count even
-        // in a healthy group. The bound must not leave a partition without an owner.
+        // Skip the bound if it would leave a partition without an owner. That can happen even in a
+        // healthy group: if most workers have low limits, the others must take more than twice
+        // their fair count.
         if rooms.iter().sum::<usize>() >= unowned {
             self.limits =
                 self.counts().iter().zip(rooms).map(|(count, room)| count + room).collect();
         }
     }
 
-    /// Runs the planner. In the outcome, a partition that nobody has room for has the index of the
-    /// imaginary extra worker as its owner, which is one beyond the last worker.
+    /// Runs the numeric planner.
     ///
-    /// The partitions that are left over are the lightest of those that had no owner. So no running
-    /// work makes way for other work.
+    /// If the workers have no room for some partitions, the outcome assigns them to an imaginary
+    /// extra worker, whose index is one past the last real worker. These are the lightest of the
+    /// partitions that had no owner, so running work is never stopped to make room for other work.
     pub(crate) fn solve(&mut self) -> Outcome {
         let room = self.rooms().into_iter().fold(0, usize::saturating_add);
         let all = (0..=u16::MAX).zip(&self.partitions);
@@ -94,10 +99,11 @@ impl Draft {
                 entry.owner = Some(workers.len());
                 entry.is_pinned = true;
             }
-            // The extra worker must not lower the others' fair share of the load. The planner cuts
-            // a worker's weight down to what its limit allows, and begins with the lowest limit per
-            // weight. A huge weight makes the extra worker come first, so that it counts for just
-            // its partitions, and the others keep their proportions.
+            // Give the extra worker a huge weight, so that it does not lower the other workers'
+            // fair share of the load. This works because the planner reduces each worker's weight
+            // to what its limit allows, starting with the worker that has the lowest limit per
+            // weight. The extra worker therefore comes first, and ends up with just enough weight
+            // for its own partitions, while the others keep their proportions.
             workers.push(Worker { is_closed: true, ..Worker::new(u32::from(u16::MAX)) });
             limits.push(left_over.len());
         }

@@ -1,8 +1,10 @@
-//! What the members say about failing work in their notes.
+//! Collects and compares the failures that the members report in their notes.
 //!
-//! A failure says something about a worker only if other workers do better. So members are compared
-//! by the proportion of their partitions that fail. Notes lag behind the plan, so a failure counts
-//! only while the plan leaves the partition with the member that reports it.
+//! A failure points to a faulty worker only if other workers are doing better. So members are
+//! compared by the proportion of their partitions that fail.
+//!
+//! Notes lag behind the plan, and may list partitions that are already moving away. So a failure
+//! counts only while the plan still assigns the partition to the member that reports it.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -22,7 +24,8 @@ pub(super) struct Evidence {
     pub(super) members: Vec<Health>,
 }
 
-/// The state of the partitions that a member owns and is planned to keep.
+/// The health of one member's partitions. It covers only those that the member owns and that the
+/// plan leaves with it.
 pub(super) struct Health {
     pub(super) id: WorkerId,
     /// The partitions whose work fails now. Only these are moved away because of a failure.
@@ -31,29 +34,32 @@ pub(super) struct Health {
     pub(super) running: PartitionSet,
     /// The union of `failing` and `running`.
     pub(super) unhealthy: PartitionSet,
-    /// How long the member's work typically took from its first failure to the third, at which a
-    /// failure is reported. The member publishes one median, which all of its failures carry. Moved
-    /// work must be watched for longer than that.
+    /// The typical time from the first failure of the member's work to the third, which is when a
+    /// failure is reported. After a move, the work must be watched for longer than this. The member
+    /// publishes a single median for all of its failures.
     pub(super) onset: Duration,
-    /// The denominator of the member's proportion of failures: how many partitions it owns, but at
-    /// least one, and no more than the failures that a note can list.
+    /// The denominator for the member's proportion of failing partitions. It is the number of
+    /// partitions that the member owns, but at least one, and at most the number of failures that a
+    /// note can list.
     reportable: usize,
     /// Whether the member is overdue with the renewals of its lease.
     is_silent: bool,
 }
 
 impl Health {
-    /// Returns whether failing work should move away, which is when most of the unhealthy
-    /// partitions fail now. Otherwise the worker is recovering anyway: restarts are staggered, so
-    /// after a brief fault some work still waits for its restart while most runs again.
+    /// Returns whether the member's failing work should be moved away. That is the case if more
+    /// than half of its unhealthy partitions are failing right now.
+    ///
+    /// Otherwise the member is already recovering. Restarts are staggered, so after a brief fault,
+    /// most work is running again while some still waits for its restart.
     pub(super) fn needs_help(&self) -> bool {
         2 * self.failing.len() > self.unhealthy.len()
     }
 }
 
 impl Evidence {
-    /// Collects the failures from the notes. Leaves out partial ones, which concern only some of a
-    /// partition's tasks, and are no reason to move it.
+    /// Collects the failures from the members' notes. Partial failures are left out, because they
+    /// affect only some of a partition's tasks, and are no reason to move the partition.
     pub(super) fn new(census: &Census<'_>, draft: &Draft) -> Self {
         let members = census.members.iter().enumerate().map(|(index, member)| {
             let failures = || {
@@ -85,10 +91,14 @@ impl Evidence {
             .is_some_and(|health| 2 * health.unhealthy.len() as usize > health.reportable)
     }
 
-    /// Returns the members whose proportion of `unhealthy` partitions is less than half of the
-    /// proportion that is `failing` on `suspect`. In a shared outage there are none. A silent
-    /// member, one that is overdue with its renewals, is left out, because its note may be
-    /// outdated. For the same reason, there are none if `suspect` is silent.
+    /// Returns the members that are clearly healthier than `suspect`.
+    ///
+    /// A member qualifies if its proportion of `unhealthy` partitions is less than half of the
+    /// suspect's proportion of `failing` partitions. So in an outage that affects all workers, none
+    /// qualifies.
+    ///
+    /// The note of a worker that is overdue with its renewals may be outdated. Such a member is
+    /// therefore left out, and the result is empty if `suspect` itself is overdue.
     pub(super) fn healthier_than(&self, suspect: usize) -> Vec<usize> {
         let own = &self.members[suspect];
         let is_healthier = |index: &usize| {

@@ -1,9 +1,11 @@
 //! Runs a trial: moves a batch of partitions, watches it, and moves back what fails.
 //!
-//! Workers report failures, but not successes. So a partition has passed if it has been on its
-//! target for the trial's length without a report. Each trial tests one worker, the suspect. An
-//! evacuation moves failing work away from the suspect, and a probe moves healthy work to it. They
-//! differ only in that direction and in what follows from the verdict.
+//! Workers report failures, but not successes. So a partition passes its trial if it stays on its
+//! new worker (the *target*) for the length of the trial without a failure being reported.
+//!
+//! Each trial tests one worker, the *suspect*. There are two kinds: an evacuation moves failing
+//! work away from the suspect, and a probe moves healthy work to it. They differ only in the
+//! direction of the move, and in what happens after the result is known.
 
 use alloc::vec::Vec;
 
@@ -29,8 +31,8 @@ impl Failover<'_> {
         self.is_pending = true;
     }
 
-    /// Undoes the moves that have failed, and applies the verdict of each trial that has ended. A
-    /// trial succeeds if at least half of its partitions run to its end.
+    /// Undoes the moves that have failed, and applies the result of each trial that has ended. A
+    /// trial succeeds if at least half of its partitions reach its end without failing.
     pub(super) fn judge_trials(&mut self) {
         for (id, mut trial) in core::mem::take(&mut self.incidents.trials) {
             let failed = self.undo_failures(&mut trial);
@@ -38,9 +40,10 @@ impl Failover<'_> {
             if trial.is_probe {
                 self.retire_probes(suspect, &failed);
             }
-            // A trial that has lost all of its targets has no verdict. Counting an evacuation as
-            // failed would mean that the work fails elsewhere too, which clears the suspect of
-            // blame. The suspect would then get a share of the departed workers' partitions.
+            // If all the workers that received the trial's partitions have left, drop the trial
+            // without a result. Counting an evacuation as failed would imply that the work fails
+            // elsewhere too, which would clear the suspect of blame. The suspect would then be
+            // given some of the departed workers' partitions.
             if trial.size == 0 {
                 continue;
             }
@@ -68,9 +71,9 @@ impl Failover<'_> {
     fn undo_failures(&mut self, trial: &mut Trial) -> PartitionSet {
         let mut failed = Vec::new();
         trial.partitions.retain(|&partition, home| {
-            // If the target has left without a successor, the partition can show nothing, and
-            // counts neither as passed nor as failed. An index beyond the members is a place
-            // reserved for a successor.
+            // If the partition's new worker has left without a successor, the partition counts as
+            // neither passed nor failed. That includes an owner whose index is beyond the members,
+            // because such an index is a vacancy that is reserved for a successor.
             let members = self.evidence.members.len();
             let owner = self.draft.owner(partition).filter(|owner| *owner < members);
             let Some(owner) = owner else {
@@ -81,8 +84,9 @@ impl Failover<'_> {
                 return true;
             }
             if let Some(&home) = self.evidence.indices.get(home) {
-                // An undo only restores what was. So it respects the worker's own limit of
-                // partitions, but not the tighter bound on what a trial may add to a worker.
+                // Moving the partition back only restores the earlier state. So check the worker's
+                // own limit of partitions (`rooms`), but not the tighter bound on what a trial may
+                // add to a worker (`bounded_rooms`).
                 if self.draft.rooms()[home] > 0 {
                     self.draft.relocate(partition, home, Cause::Failure);
                 }
@@ -95,9 +99,9 @@ impl Failover<'_> {
         failed.into_iter().collect()
     }
 
-    /// Returns whether the trial has run for its length. The time counts from the arrival of the
-    /// whole batch, because the previous owners may take long to finish their work in flight and
-    /// release the partitions.
+    /// Returns whether the trial has run for its full length. The time is measured from when the
+    /// whole batch has arrived at its new owners, because the previous owners may take a long time
+    /// to finish their running work and release the partitions.
     fn has_ended(&mut self, suspect: usize, trial: &mut Trial) -> bool {
         let has_arrived = |partition: &u16| {
             let owner =
@@ -116,18 +120,21 @@ impl Failover<'_> {
 
     /// Keeps the planner, which runs next, from working against the trials.
     pub(super) fn restrict_balancing(&mut self) {
-        // The planner avoids the workers that are closed to further work, as suspects may be. If
-        // most are closed and a healthy one leaves, it would put all of that worker's partitions on
-        // the few that are open. So bound how many partitions it gives to any worker.
+        // Suspects may be closed to further work, and the planner avoids closed workers. If most
+        // workers are closed and a healthy one leaves, the planner would put all of its partitions
+        // on the few that are still open. So limit how many partitions the planner may give to any
+        // one worker.
         if !self.incidents.suspects.is_empty() {
             self.draft.bound_planner();
         }
-        // Work that runs despite a failure might not start elsewhere, so it stays where it is.
+        // Work that is running despite a recent failure might not start again on another worker, so
+        // leave it where it is.
         for health in &self.evidence.members {
             health.running.iter().for_each(|partition| self.draft.pin(partition));
         }
-        // Balancing would answer each move of a trial, and each undo, with moves of healthy work.
-        // So it waits, unless a new member needs its share.
+        // Suspend balancing during trials, unless a new member needs its share. Otherwise the
+        // planner would move healthy work to compensate for every move that a trial makes or
+        // undoes.
         if !self.incidents.trials.is_empty() && !self.draft.has_new_worker() {
             self.draft.pin_all();
         }

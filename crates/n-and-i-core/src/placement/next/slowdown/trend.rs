@@ -1,41 +1,46 @@
 //! Compares each member's loads with their baselines.
 //!
-//! A member has a slowdown if nearly all of its ratios are below those of another member. Only
-//! quantiles of the ratios are compared, so the test needs no model of the noise. Noisier loads
-//! need a deeper fall to count as a slowdown.
+//! Each partition has a *ratio*: its current load divided by its baseline. A member is in a
+//! slowdown if nearly all of its ratios are below those of another member. The test compares only
+//! quantiles of the ratios, so it needs no model of the noise. The noisier the loads are, the
+//! further they must fall to count as a slowdown.
 
 use alloc::vec;
 use alloc::vec::Vec;
 
 use crate::placement::planner::{self, Partition};
 
-/// The fraction of a member's lowest ratios, and of its highest, that its trend leaves out.
+/// The fraction of a member's samples that is discarded as outliers at each end, lowest and
+/// highest, when its [`Trend`] is computed.
 const OUTLIERS: f64 = 0.2;
-/// The least total weight of a member's samples with which a slowdown can begin. A partition with
-/// at least the median baseline weighs one.
+/// The minimum total weight that a member's samples must have for a slowdown to begin. Each
+/// partition is one sample, and has a weight of one if its baseline is at least the median.
 const SIGNIFICANT: f64 = 2.5;
-/// The least total weight with which operators are told of a slowdown.
+/// The minimum total weight that a member's samples must have for its slowdown to be reported to
+/// operators.
 const CERTAIN: f64 = 3.5;
-/// Lower ratios are raised to this value. A smoothed load decays towards zero after its work has
-/// ended, so differences below it only tell how long ago that was.
+/// The lower limit to which ratios of load to baseline are clamped. After a partition's work has
+/// ended, its smoothed load decays towards zero, so differences below this value only reflect how
+/// long ago the work ended.
 const LOWEST_RATIO: f64 = 0.01;
 
 /// The trend of each member, and the range of trends that is normal for the group.
 pub(super) struct Trends {
     /// `None` for a member without any baseline.
     pub(super) members: Vec<Option<Trend>>,
-    /// The highest `low` of any member with a significant trend, and at most one. Below that, a
-    /// member has fallen behind the group. It is zero if no trend is significant, so that no member
-    /// falls behind.
+    /// The ratio of load to baseline below which a member has fallen behind the group. It is the
+    /// highest `low` of any significant trend, capped at one. If no trend is significant, it is
+    /// zero, so that no member counts as having fallen behind.
     pub(super) floor: f64,
-    /// The lowest `high` of any member with a significant trend, and at least one. Above that, a
-    /// member has risen beyond the group.
+    /// The ratio of load to baseline above which a member has risen beyond the group. It is the
+    /// lowest `high` of any significant trend, but at least one.
     pub(super) ceiling: f64,
-    /// The ratio to which all members have fallen: the highest `high` of any significant trend, and
-    /// at most one. Unlike `floor`, it stays at one if loads are merely noisy.
+    /// The ratio of load to baseline to which all members have fallen. It is the highest `high` of
+    /// any significant trend, capped at one. Unlike `floor`, it stays at one if the loads are
+    /// merely noisy.
     pub(super) common_fall: f64,
-    /// The ratio to which all members have risen: the lowest `low` of any significant trend, and at
-    /// least one.
+    /// The ratio of load to baseline to which all members have risen. It is the lowest `low` of any
+    /// significant trend, but at least one.
     pub(super) common_rise: f64,
 }
 
@@ -44,11 +49,11 @@ pub(super) struct Trends {
 pub(super) struct Trend {
     pub(super) low: f64,
     pub(super) high: f64,
-    /// The median `steady` ratio of the samples that weigh more than one half.
+    /// The median of [`Sample::steady`] over the samples whose weight is above one half.
     steady: f64,
     /// Whether the member has enough busy partitions to begin a slowdown.
     pub(super) is_significant: bool,
-    /// Whether it has enough of them to tell an operator.
+    /// Whether the member has enough busy partitions for a slowdown to be reported to operators.
     pub(super) is_certain: bool,
 }
 
@@ -56,16 +61,18 @@ pub(super) struct Trend {
 #[derive(Clone)]
 struct Sample {
     ratio: f64,
-    /// The ratio without the part of the load that bursts explain, and at most one.
+    /// Like `ratio`, but without the part of the load that could be due to bursts, and capped at
+    /// one.
     steady: f64,
-    /// The baseline in relation to the median one, and at most one. So neither one hot partition
-    /// nor many idle ones decide a member's trend.
+    /// How much this sample counts: the partition's baseline divided by the median baseline, capped
+    /// at one. This keeps a member's trend from being dominated either by one hot partition or by
+    /// many idle ones.
     weight: f64,
 }
 
 impl Trends {
-    /// Computes the trends of the workers whose index is below `members`. `baselines` has an entry
-    /// for each partition, which is zero if it has no baseline yet.
+    /// Computes the trends of the first `members` workers. `baselines` has one entry for each
+    /// partition, which is zero if the partition has no baseline yet.
     pub(super) fn new(members: usize, partitions: &[Partition], baselines: &[f32]) -> Self {
         let mut busy: Vec<_> = baselines.iter().copied().filter(|rate| *rate > 0.0).collect();
         busy.sort_unstable_by(f32::total_cmp);
@@ -96,10 +103,12 @@ impl Trends {
         }
     }
 
-    /// Returns the median `steady` ratio of the other members with a significant trend. Operators
-    /// are told of a slowdown only if the member is far below it. The median is low if demand has
-    /// fallen on most members, or comes in bursts, as with periodic jobs. Then a member's low loads
-    /// are no news.
+    /// Returns the typical ratio of load to baseline among the members other than `member`: the
+    /// median of `steady` over their significant trends.
+    ///
+    /// A slowdown is reported to operators only if the member is far below this value. The value is
+    /// low if demand has fallen on most members, or if it comes in bursts, as with periodic jobs.
+    /// In those cases, low loads on one member are not worth reporting.
     pub(super) fn typical_except(&self, member: usize) -> f64 {
         let others = self.members.iter().enumerate().filter(|(index, _)| *index != member);
         let significant =
@@ -129,7 +138,8 @@ impl Trend {
     }
 }
 
-/// Returns the ratio at which the samples' weights add up to more than `skipped`.
+/// Walks through the samples, adding up their weights, and returns the ratio of the first sample
+/// that takes the sum above `skipped`.
 fn first_beyond<'a>(mut samples: impl Iterator<Item = &'a Sample>, skipped: f64) -> Option<f64> {
     let mut sum = 0.0;
     let sample = samples.find(|sample| {
