@@ -1,7 +1,7 @@
 //! State that lives in the memory of its partition's owner, and moves with the partition.
 //!
-//! [`shards`] keeps one value for each partition. [`keyed`] builds on it, and keeps one for each
-//! key.
+//! [`shards`] keeps one value for each partition. [`keyed`] builds on it, and keeps one value for
+//! each key.
 
 mod keyed;
 mod shards;

@@ -27,8 +27,8 @@ pub enum ShardError {
         /// The guard's partition.
         partition: i32,
     },
-    /// A save was cancelled, because it took too long. From `serve`, this means that writes may be
-    /// lost.
+    /// A save was cancelled because it took too long. If `serve` returns this error, writes may
+    /// have been lost.
     #[error(
         "saving partition {partition} timed out: see `Shards::with_save_timeout` and \
          `Config::with_time_to_finish`"
@@ -37,15 +37,15 @@ pub enum ShardError {
         /// The partition.
         partition: i32,
     },
-    /// A save panicked, which the panic hook has reported. From `serve`, this means that writes may
-    /// be lost.
+    /// A save panicked, and the panic hook has reported the panic. If `serve` returns this error,
+    /// writes may have been lost.
     #[error("saving partition {partition} panicked")]
     SavePanicked {
         /// The partition.
         partition: i32,
     },
-    /// `serve` got a partition of another worker, or was called twice at once. The state was
-    /// dropped.
+    /// `serve` was called with a partition that belongs to another worker, or that another call is
+    /// already serving. The state that was passed to it has been dropped.
     #[error(
         "partition {partition} is served already or by another worker: its task must call `serve` once, on the \
          `Shards` of its own worker"
@@ -57,9 +57,9 @@ pub enum ShardError {
     /// The group has no partitions.
     #[error("the group shares by pairs, must share by partitions: use `Config::with_partitions`")]
     Pairs,
-    /// `with` was called inside another `with`, and would have waited for ever: both are on one
-    /// partition, or another thread nests them in the opposite order. The inner closure did not
-    /// run.
+    /// `with` was called inside another `with`, and would have deadlocked. Either both calls are on
+    /// the same partition, or another thread is nesting calls on these partitions in the opposite
+    /// order. The inner closure did not run.
     #[error(
         "a nested `with` on partition {partition} would deadlock: use one call for the keys that \
          `Shard::owns`, and separate calls for others"

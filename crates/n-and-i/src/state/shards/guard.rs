@@ -1,6 +1,6 @@
-//! The guard through which requests and saves reach a partition's state. There is no other way.
+//! The guard that requests and saves must use to access a partition's state.
 //!
-//! The tenure counts the guards of requests, so that the final save can wait for them.
+//! The tenure counts the guards that requests hold, so that the final save can wait for them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -23,7 +23,8 @@ pub struct Shard<S> {
     role: Role,
 }
 
-/// Who has a guard. Only the guards of requests are counted, and expire before the final save.
+/// Who holds a guard. Only guards held by requests are counted, and only they expire before the
+/// final save.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     /// Given to a request handler.
@@ -34,7 +35,7 @@ pub(super) enum Role {
 }
 
 impl<S> Shard<S> {
-    /// Creates a guard. That of a request is counted until it is dropped.
+    /// Creates a guard. If it is for a request, the tenure counts it until it is dropped.
     pub(super) fn new(tenure: &Arc<Tenure<S>>, role: Role) -> Self {
         if role == Role::Request {
             tenure.add_guard();
@@ -45,15 +46,17 @@ impl<S> Shard<S> {
     /// Runs `access` on the state, unless the guard has expired. Whatever it writes is part of the
     /// final save.
     ///
-    /// It holds the partition's lock meanwhile, so keep it short. If `access` panics, the state is
-    /// served and saved as it was left.
+    /// The partition's state is locked while `access` runs, so keep the closure short. If `access`
+    /// panics, the state is still served and saved, with whatever changes the closure had made.
     ///
     /// # Errors
     /// - [`ShardError::Expired`] if the final save has begun, or another worker may own the
     ///   partition.
-    /// - [`ShardError::Nested`] if this call is inside another `with`, and would deadlock. Two keys
-    ///   may share a partition, so check [`owns`](Shard::owns) and use one call for both. One of
-    ///   two threads that nest two partitions in opposite order fails in the same way.
+    /// - [`ShardError::Nested`] if this call is inside another `with`, and would deadlock. That
+    ///   happens if both guards are on the same partition, which two different keys may well be. So
+    ///   check [`owns`](Shard::owns), and handle both keys in one call if it returns `true`. It
+    ///   also happens if two threads nest calls on two partitions in opposite order, in which case
+    ///   one of the threads gets this error.
     pub fn with<T>(&self, access: impl FnOnce(&mut S) -> T) -> Result<T, ShardError> {
         self.tenure.access(self.role, access)
     }
@@ -66,8 +69,9 @@ impl<S> Shard<S> {
     /// Returns whether the key belongs to this guard's partition. Does not check that the guard is
     /// still valid.
     ///
-    /// Check every key that did not select the guard, such as one in a request's body. Otherwise
-    /// the handler writes to a key of another owner, and with the wrong partition's fencing token.
+    /// Call this for every key other than the one that the guard was obtained for, such as a key in
+    /// a request's body. Otherwise the handler may write to a key that another worker owns, and do
+    /// so with the wrong partition's fencing token.
     pub fn owns<Kind>(&self, key: &(impl Key<Kind> + ?Sized)) -> bool {
         let partition = &self.tenure.partition;
         key.partition_among(partition.count()) == partition.number()

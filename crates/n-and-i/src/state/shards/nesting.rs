@@ -1,10 +1,13 @@
 //! Locks a partition's state, unless that would deadlock.
 //!
-//! A closure of [`Shard::with`](super::Shard::with) may call `with` on another guard. That would
-//! wait for ever if both guards are on one partition, or if other threads nest the same partitions
-//! in the opposite order. So each thread lists the locks that it holds. A nested call that has to
-//! wait publishes its list, after checking that its wait closes no cycle. Calls that are not nested
-//! cannot be part of a cycle, and touch nothing global.
+//! The closure passed to [`Shard::with`](super::Shard::with) may call `with` on another guard. That
+//! would deadlock if both guards are on the same partition, or if other threads nest the same
+//! partitions in the opposite order.
+//!
+//! To detect this, each thread keeps a list of the locks that it holds. When a nested call has to
+//! wait, it first checks that waiting would not close a cycle, and then publishes its list for
+//! other threads to check against. Calls that are not nested cannot be part of a cycle, so they
+//! touch no global state.
 
 use std::cell::RefCell;
 use std::sync::{Mutex, MutexGuard, TryLockError};
@@ -61,9 +64,11 @@ fn wait_for<C>(mutex: &Mutex<C>, wanted: LockId) -> Option<MutexGuard<'_, C>> {
 }
 
 impl Waiter {
-    /// Returns whether this wait would deadlock. Follows the chain from the wanted lock to the
-    /// waiter that holds it, on to the lock which that waiter wants, and so on. It is a deadlock if
-    /// the chain reaches a lock that this thread holds.
+    /// Returns whether this wait would deadlock.
+    ///
+    /// Starting at the wanted lock, it finds the waiter that holds that lock, then the lock which
+    /// that waiter wants, and so on. If this chain reaches a lock that the current thread holds,
+    /// the wait would deadlock.
     fn closes_cycle(&self, others: &[Self]) -> bool {
         let mut wanted = self.wanted;
         while !self.held.contains(&wanted) {
@@ -81,8 +86,8 @@ struct Held;
 
 impl Held {
     fn begin(id: LockId) -> Self {
-        // This fails only while an exiting thread destroys its thread-locals. The lock then goes
-        // unlisted, which is better than a panic.
+        // This fails only while an exiting thread is destroying its thread-locals. The lock is then
+        // missing from the list, which is better than a panic.
         HELD.try_with(|held| held.borrow_mut().push(id)).ok();
         Self
     }
