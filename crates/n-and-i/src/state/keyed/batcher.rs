@@ -1,7 +1,8 @@
-//! Lets calls that have to wait share one query.
+//! Combines calls that have to wait into batches, so that they share one query.
 //!
-//! Nothing is spawned. Every call in a batch polls the batch's future, so it runs for as long as
-//! one of them waits, and is cancelled with the last.
+//! No task is spawned. Instead, every call in a batch polls the batch's future. The batch therefore
+//! runs for as long as any of its calls is waiting, and is cancelled when the last of them is
+//! dropped.
 
 mod relay;
 
@@ -24,8 +25,11 @@ pub type Pending<Request, Response> = (Request, oneshot::Sender<Response>);
 type Requests<Request, Response> = Arc<Mutex<Option<Vec<Pending<Request, Response>>>>>;
 type Run = BoxFuture<'static, ()>;
 
-/// Runs a bounded number of batches at a time. A request starts at once if there is room. Otherwise
-/// it joins the others that wait. Only a [pause](Self::with_pause) adds a delay of its own.
+/// Groups requests into batches, and limits how many batches run at once.
+///
+/// Below that limit, a request starts immediately. Otherwise it joins a batch with the other
+/// waiting requests. The batcher never delays a request in order to fill a batch, unless you set a
+/// [pause](Self::with_pause).
 pub struct Batcher<Request, Response> {
     turns: Arc<Semaphore>,
     max_size: usize,
@@ -47,19 +51,23 @@ impl<Request: Send + 'static, Response: Send + 'static> Batcher<Request, Respons
         Self { turns, max_size, pause: None, newest: Mutex::new(None) }
     }
 
-    /// Makes a batch wait for `pause` before it takes a turn, unless it is the only batch.
+    /// Makes a new batch await `pause` before it starts, unless no other batch is waiting or
+    /// running.
     ///
-    /// Requests come in bursts, because a batch answers many callers at once. Without a pause, the
-    /// first few of a burst take a turn each, and all others wait for a whole query.
+    /// Requests tend to arrive in bursts, because a batch answers many callers at once. Without a
+    /// pause, the first few requests of a burst would each start a batch of their own and use up
+    /// the concurrency limit. All the others would then have to wait for a whole query.
     #[must_use]
     pub fn with_pause(self, pause: fn() -> BoxFuture<'static, ()>) -> Self {
         Self { pause: Some(pause), ..self }
     }
 
-    /// Adds a request to a batch, and returns its response, or `None` if the batch has sent none.
+    /// Adds a request to a batch, and returns its response. Returns `None` if the batch has sent no
+    /// response to it.
     ///
-    /// If the request opens a batch, `run` is called with it when its turn has come. Cancelled
-    /// requests are left out. `run` may send each response as soon as it has it.
+    /// `run` is used only if this request opens a new batch. It is called when that batch may
+    /// start, with all of the batch's requests that have not been cancelled. It may send each
+    /// response as soon as that response is ready.
     pub async fn call<F>(
         &self,
         request: Request,
@@ -104,7 +112,8 @@ impl<Request: Send + 'static, Response: Send + 'static> Batcher<Request, Respons
         let caller = relay.caller();
         let run = Arc::clone(&relay).watch(run).boxed().shared();
         let batch = run.downgrade().map(|run| Batch { requests, run, relay });
-        // The replaced batch may own cancelled requests, whose destructors are the user's code.
+        // Drop the replaced batch outside the lock. It may own cancelled requests, whose
+        // destructors are the user's code.
         let replaced = mem::replace(&mut *newest, batch);
         drop(newest);
         drop(replaced);

@@ -1,8 +1,12 @@
 //! Notices when a call of the storage waits for another key of its own `KeyedState`.
 //!
-//! Such an *outer* call must give up its place under the call limit meanwhile. Otherwise outer
-//! calls can take all places, while the calls that they wait for stay in the queue. The user's code
-//! lies between the two, so a thread-local variable carries the news within one poll.
+//! While such an *outer* call waits, it must give up its place under the call limit. Otherwise
+//! outer calls could take all places, while the inner calls that they are waiting for stay in the
+//! queue.
+//!
+//! The user's code lies between the outer and the inner call, so the inner call cannot notify the
+//! outer one directly. Instead, it sets a thread-local variable, which the outer call reads at the
+//! end of the same poll.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -19,7 +23,8 @@ thread_local! {
     static WAITING_IN: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
-/// Waits for an answer about a key of `table`, so that an outer call can notice.
+/// Waits for an answer about a key of `table`. While it waits, it sets `WAITING_IN`, so that an
+/// outer storage call can detect the wait.
 pub(super) async fn wait<S: Storage, F: Future + Unpin>(
     table: &KeyTable<S>,
     mut answer: F,
@@ -34,8 +39,11 @@ pub(super) async fn wait<S: Storage, F: Future + Unpin>(
     .await
 }
 
-/// Runs `call` to its end, unless it has to [`wait`] for a key of `table`. In that case, drops
-/// `place`, and returns `None` once the call is woken. It needs a new place before it goes on.
+/// Runs `call` to completion, and returns its output together with `place`, its place under the
+/// call limit.
+///
+/// If the call has to [`wait`] for a key of `table`, drops `place` instead, and returns `None` once
+/// the call is woken. The caller must then get a new place before it polls the call again.
 pub(super) async fn run_in_place<S: Storage, F: Future + Unpin, Place>(
     table: &KeyTable<S>,
     mut call: F,

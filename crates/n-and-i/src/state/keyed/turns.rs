@@ -11,7 +11,7 @@ use super::limiter::{Call, CallEnd, Limiter, TICKS, Verdict};
 use crate::runtime::Time;
 use crate::telemetry::storage::Operation;
 
-/// Receives a call's turn. Dropping it refuses the call.
+/// The channel on which a waiting call is sent its turn. Dropping it refuses the call.
 type Ticket = oneshot::Sender<Turn>;
 
 /// The storage calls of one `KeyedState`.
@@ -42,14 +42,15 @@ impl Turns {
     ) -> Option<Turn> {
         let (ticket, mut turn) = oneshot::channel();
         let queued_at = {
-            // Read the clock under the lock, so that the queue is in the order of its times.
+            // Read the clock under the lock, so that the queue stays sorted by arrival time.
             let mut limiter = self.lock();
             let now = self.time.now();
             limiter.enqueue(now, operation, ticket);
             now
         };
         self.dispatch(operation, timeout);
-        // While all running calls hang, nothing else would make the limiter look at its queue.
+        // Poll the limiter once per tick. It is otherwise polled only when a call arrives or ends,
+        // which may not happen while all running calls hang.
         for ticks in 1..=TICKS {
             let deadline = queued_at.saturating_add(timeout / TICKS * ticks);
             match select(&mut turn, pin!(self.time.clone().sleep_until(deadline))).await {
@@ -67,8 +68,10 @@ impl Turns {
             let now = self.time.now();
             match limiter.poll(now, timeout, operation) {
                 None => return,
-                // Dropping an undeliverable turn below would free its place too, but by recursion,
-                // and a whole partition's calls may have been cancelled at once.
+                // The waiting call has been cancelled, so free its place right here. The next arm
+                // would free it too, by dropping the `Turn` that it cannot deliver, but that drop
+                // calls `dispatch` again. The recursion could be deep, because all of a partition's
+                // calls may have been cancelled at once.
                 Some(Verdict::Start(ticket, call)) if ticket.is_canceled() => {
                     limiter.handle_end(now, timeout, call, CallEnd::Other);
                 }
@@ -96,7 +99,8 @@ impl Turns {
 }
 
 impl Turn {
-    /// Ends the call. Returns whether a timeout should be put down to its key.
+    /// Ends the call. Returns whether it has timed out because of its key, rather than because the
+    /// whole storage hangs.
     pub(super) fn end(mut self, end: CallEnd) -> bool {
         self.end = end;
         matches!(end, CallEnd::TimedOut) && self.turns.lock().is_key_to_blame(self.call)

@@ -17,10 +17,13 @@ use super::visit::Visit;
 
 /// A stream of a key's stored values, from [`KeyedState::watch`](super::KeyedState::watch).
 ///
-/// It starts with the current value. A slow reader skips to the newest, and a value may repeat,
-/// because a failed save makes the key load again. The stream ends when the key's partition is
-/// revoked or its lease expires: then watch again, on the new owner. It keeps the key in memory,
-/// but does not delay the partition's move to another worker.
+/// The stream starts with the current value. A slow reader skips to the newest value. The same
+/// value may be yielded more than once, because the key is loaded again after a failed save.
+///
+/// The stream ends when the key's partition is revoked or its lease expires. To keep following the
+/// key, watch it again on the new owner.
+///
+/// A `Watch` keeps its key in memory, but does not delay the partition's move to another worker.
 #[must_use = "a stream does nothing unless it is polled"]
 pub struct Watch<S: Storage> {
     /// The value from when the watch began, until it is yielded.
@@ -29,7 +32,7 @@ pub struct Watch<S: Storage> {
     following: Option<Box<Following<S>>>,
 }
 
-/// What a stream that has not ended needs in order to wait for the next value.
+/// The state that a stream needs in order to wait for the next value, until the stream ends.
 struct Following<S: Storage> {
     visit: Visit<S>,
     /// Identifies the value that was yielded last, without keeping it alive.
@@ -60,8 +63,8 @@ impl<S: Storage> Following<S> {
                 ready!(changed.poll_unpin(cx));
                 self.changed = None;
             }
-            // Start listening under the table's lock, so that no value is stored between the check
-            // and the listener.
+            // Check the value and start listening under the table's lock, so that a value cannot be
+            // stored between the two steps and be missed.
             let value_or_listener = self.visit.with_slot(|slot| match slot.entry.stored() {
                 Some(value) if Arc::as_ptr(value) != self.seen.as_ptr() => Ok(Arc::clone(value)),
                 _ => Err(slot.changed.get_or_insert_default().listen()),

@@ -1,9 +1,10 @@
-//! Keeps a caller that leaves a batch from taking the batch's wake-up with it.
+//! Prevents a batch's wake-up from being lost when a caller leaves the batch.
 //!
-//! All callers poll one `Shared` future. Suppose that it is woken while a caller polls it. Callers
-//! on other threads then find it busy and go back to sleep, counting on that caller to poll again.
-//! If that caller has its response or is cancelled, it never does, and the batch would stall. So a
-//! caller that leaves repeats any wake-up that no poll has followed yet.
+//! All callers poll one `Shared` future. Suppose that this future is woken while one caller is
+//! polling it. Callers on other threads then find it busy and go back to sleep, relying on the
+//! first caller to poll it again. If that caller has received its response or is cancelled, it
+//! never polls again, and the batch would stall. So when a caller leaves, it wakes the others if
+//! the batch has been woken since its latest poll began.
 
 use std::future::poll_fn;
 use std::pin::pin;
