@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use n_and_i::{Instant, boot_time};
 
-/// The maximum margin between killing a program and releasing its partition. It allows for a busy
-/// machine.
+/// The maximum margin between killing a program and releasing its partition. The margin gives the
+/// kill time to take effect on a busy machine.
 const KILL_MARGIN: Duration = Duration::from_millis(250);
 
 /// Returns how long before the end of its grace period a program is killed.
@@ -18,7 +18,8 @@ pub(super) fn earlier(time: Instant, by: Duration) -> Instant {
     Instant::from_nanos(time.as_nanos().saturating_sub(by))
 }
 
-/// Completes at `at`, or on resume if the system was suspended then.
+/// Completes at `at`. If the system is suspended at that time, it completes when the system
+/// resumes.
 pub(super) async fn alarm(at: Instant) {
     #[cfg(target_os = "linux")]
     if let Ok(timer) = timer(at)
@@ -26,7 +27,8 @@ pub(super) async fn alarm(at: Instant) {
     {
         return;
     }
-    // Fall back for sandboxes without such a timer. This sleep does not count suspended time.
+    // Fall back to an ordinary sleep where there is no boot-clock timer, as in some sandboxes. This
+    // sleep does not count the time for which the system is suspended.
     loop {
         let left = at.saturating_duration_since(boot_time());
         if left.is_zero() {

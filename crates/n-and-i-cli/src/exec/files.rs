@@ -11,18 +11,18 @@ use crate::exec::{Exec, Group, Transport};
 
 /// The environment variable with the socket's path. The worker and the program both inherit it.
 pub(super) const SOCKET: &str = "N_AND_I_SOCKET";
-/// The size of `sun_path`, without the final zero.
+/// The longest path that a Unix socket can have: the size of `sun_path`, minus the terminating NUL.
 const SOCKET_PATH_BYTES: usize = if cfg!(target_os = "linux") { 107 } else { 103 };
 
-/// Removes the files when it is dropped. The supervisor and the worker each have one, because
-/// either may be killed.
+/// A guard that removes the files when it is dropped. The supervisor and the worker each have one,
+/// so that the files are removed even if one of the two processes is killed.
 pub(super) struct Files {
     ready: Option<PathBuf>,
     pub(super) socket: Option<PathBuf>,
 }
 
 impl Files {
-    /// Removes a stale ready file, and creates the socket's directory. For the supervisor.
+    /// Removes a stale ready file, and creates the socket's directory. The supervisor calls this.
     pub(super) fn prepare(exec: &Exec) -> io::Result<Self> {
         let ready = exec.readiness.file.clone();
         if let Some(path) = &ready {
@@ -37,7 +37,7 @@ impl Files {
         Ok(Self { ready, socket })
     }
 
-    /// Returns the files that the supervisor has prepared. For the worker.
+    /// Returns the files that the supervisor has prepared. The worker calls this.
     pub(super) fn inherit(exec: &Exec) -> Self {
         let socket = if has_socket(exec) { env::var_os(SOCKET).map(PathBuf::from) } else { None };
         Self { ready: exec.readiness.file.clone(), socket }
@@ -73,8 +73,8 @@ fn clear_ready_file(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),
     }
-    // Check that the directory is writable with a temporary file. If the ready file itself were
-    // created here, a probe could see it and take the worker for ready.
+    // Use a temporary file to check that the directory is writable. If the ready file itself were
+    // created here, a readiness probe could see it and conclude that the worker is ready.
     tempfile::tempfile_in(path.parent().unwrap_or(&path)).map(drop)
 }
 

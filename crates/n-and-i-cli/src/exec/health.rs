@@ -1,13 +1,16 @@
-//! Decides whether the worker's program keeps crashing, so that the worker is not ready. Sans-IO.
+//! Decides whether the worker's program keeps crashing, in which case the worker is not ready. This
+//! module does no I/O.
 //!
-//! A release can start well and crash only on its work. If its workers stayed ready, a rolling
-//! update would replace all the workers that still serve. So a worker *is failing* once each of its
-//! programs has crashed three times in a row, and until one of them has run for a minute or has
-//! exited with code 0. Only `--each` has more than one program.
+//! A broken release may start up fine, and crash only once it gets work. If its workers stayed
+//! ready, a rolling update would go on to replace all the old workers that still function. So a
+//! worker counts as *failing* once each of its programs has crashed three times in a row. (Only
+//! with `--each` does it have more than one program.) It recovers when one of its programs has run
+//! for a minute, or has exited with code 0.
 //!
-//! A broken program runs well while it has no partitions. So after a crash on work, only a run with
-//! work counts as recovery. But a standby may never get work again, so a worker also stops failing
-//! once it has been idle for a while.
+//! Such a broken program also runs fine for as long as it has no partitions. So if it has crashed
+//! while it had partitions, only the time that it runs with partitions counts towards recovery. But
+//! a standby may never get work again, and could then never recover. For that reason, a worker also
+//! recovers once it has been idle for a while.
 
 #[cfg(test)]
 mod tests;
@@ -19,13 +22,15 @@ use std::time::Duration;
 use n_and_i::Instant;
 use n_and_i::placement::{Failing, Streak};
 
-/// How long a failing worker must be idle to recover, if it balances load.
+/// With load balancing, how long a failing worker must be idle before it counts as recovered.
 ///
-/// Load balancing takes the work away from a broken release, and offers it some again within 16
-/// minutes. If the worker became ready in between, the rollout would go on.
+/// Load balancing takes the work away from a worker that runs a broken release, and offers it some
+/// work again within 16 minutes. If the idle worker became ready during that time, the rollout of
+/// the broken release would continue.
 const IDLE_RECOVERY_WITH_BALANCING: Duration = Duration::from_mins(20);
 
-/// The partition of a program of `--each`, or `None` for a worker's only program.
+/// Identifies one of the worker's programs. With `--each`, this is the program's partition.
+/// Otherwise there is only one program, and its id is `None`.
 pub(super) type ProgramId = Option<i32>;
 
 /// Something that happens to a program.
@@ -33,7 +38,7 @@ pub(super) type ProgramId = Option<i32>;
 pub(super) enum Input {
     Gained(i32),
     Lost(i32),
-    /// The program runs. With a socket, it has connected.
+    /// The program is running. With `--socket`, this means that it has connected.
     Running,
     /// The program has stopped, for whatever reason.
     Stopped,
@@ -43,7 +48,7 @@ pub(super) enum Input {
     Removed,
 }
 
-/// The health of the worker's programs, shared by all that report to it.
+/// A shared handle to the worker's [`Health`].
 #[derive(Clone, Debug)]
 pub(super) struct SharedHealth(Arc<Mutex<Health>>);
 
@@ -61,7 +66,7 @@ impl SharedHealth {
 pub(super) struct Health {
     programs: BTreeMap<ProgramId, Program>,
     balances_load: bool,
-    /// Since when the worker has been idle, without a start or a crash of a program.
+    /// When the worker became idle. This is reset whenever a program starts or crashes.
     idle_since: Option<Instant>,
     is_failing: bool,
 }
@@ -72,7 +77,7 @@ struct Program {
     is_running: bool,
     /// The consecutive crashes.
     crashes: u32,
-    /// Whether the program had partitions in any of these crashes.
+    /// Whether the program had partitions at the time of any of those crashes.
     has_crashed_on_work: bool,
     /// Since when the program has been running in a way that counts as recovery.
     steady_since: Option<Instant>,
@@ -115,7 +120,7 @@ impl Health {
         }
     }
 
-    /// Notes whether the worker reaches its store and has no work.
+    /// Records whether the worker is idle, which means that it can reach its store but has no work.
     pub(super) fn set_idle(&mut self, now: Instant, is_idle: bool) {
         if is_idle {
             self.idle_since.get_or_insert(now);
@@ -129,7 +134,8 @@ impl Health {
         self.is_failing
     }
 
-    /// Ends the crash loops of the programs that have run, or been idle, for long enough.
+    /// Forgets the crashes of each program that has run for long enough, and those of all programs
+    /// if the worker has been idle for long enough.
     fn handle_time(&mut self, now: Instant) {
         let has_lasted = |since: Option<Instant>, duration| {
             since.is_some_and(|since| now.saturating_duration_since(since) >= duration)

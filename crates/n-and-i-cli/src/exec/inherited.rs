@@ -1,7 +1,9 @@
-//! Variables of the other way of sharing, which the program would inherit from our environment.
+//! Warns if the program would inherit environment variables that belong to the other mode: those
+//! for pairs in a group with partitions, or the reverse.
 //!
-//! A program that knows both ways may believe the wrong ones: with `N_AND_I_N=1` from its image, it
-//! does every task. They are not removed, because the program of a nested `exec` needs both sets.
+//! A program that supports both modes may act on the wrong variables. For example, if its container
+//! image sets `N_AND_I_N=1`, it runs every task. `exec` does not remove the variables, because when
+//! one `exec` runs inside another, the program needs both sets.
 
 use std::env;
 
@@ -11,7 +13,7 @@ const OF_PAIRS: &[&str] = &["N_AND_I_I", "N_AND_I_N"];
 const OF_PARTITIONS: &[&str] =
     &["N_AND_I_PARTITION", "N_AND_I_PARTITIONS", "N_AND_I_PARTITION_COUNT"];
 
-/// Warns if any variable of the other way of sharing has a value.
+/// Warns if a variable of the mode that `group` does not use is set to a non-empty value.
 pub(super) fn warn(group: &Group) {
     let others = if matches!(group, Group::Pairs(_)) { OF_PARTITIONS } else { OF_PAIRS };
     let has_value = |name: &&str| env::var_os(name).is_some_and(|value| !value.is_empty());

@@ -1,8 +1,9 @@
 //! The keeper process, which runs the program for one partition on behalf of the worker.
 //!
-//! Orphans are reparented to the nearest subreaper. If that were the worker, it could not attribute
-//! them to a partition or detect that one program's process tree is gone. So each program has its
-//! own subreaper.
+//! Keepers exist so that each program has its own subreaper. When a process exits, the kernel
+//! reparents its children to the nearest subreaper. If that were the worker, it could not tell
+//! which partition an orphan belongs to, and so could not detect that all processes of one program
+//! are gone.
 
 use std::cell::Cell;
 use std::fmt;
@@ -27,7 +28,7 @@ pub(super) struct Order {
     pub(super) partition: i32,
     pub(super) token: i64,
     pub(super) is_live: bool,
-    /// In nanoseconds of the boot clock.
+    /// The program's deadline, in nanoseconds on the boot clock.
     pub(super) deadline: u64,
     /// The minimum time between the end of ownership and the deadline.
     pub(super) grace: Duration,
@@ -35,7 +36,8 @@ pub(super) struct Order {
     pub(super) is_stopping: bool,
 }
 
-/// Runs the program until the partition is lost or the program exits permanently.
+/// Runs the program until the partition is lost, or until the program exits and is not to be
+/// restarted.
 pub(super) async fn run(exec: &Exec, config: &Config<Partitions>) -> io::Result<ExitCode> {
     let mut socket = parent_socket()?;
     let (orders, notices) = socket.split();
@@ -55,13 +57,16 @@ pub(super) async fn run(exec: &Exec, config: &Config<Partitions>) -> io::Result<
     let count = config.group().partitions().unwrap_or_default().to_string();
     let owned = vec![
         ("N_AND_I_PARTITION", number.clone()),
-        // Set the list too, so that programs written for several partitions work unchanged.
+        // Also set the variable that lists all partitions, so that a program that was written for
+        // several partitions works unchanged.
         ("N_AND_I_PARTITIONS", number),
         ("N_AND_I_PARTITION_COUNT", count),
     ];
-    // A full socket loses the event, which only delays the report of a crash loop.
+    // If the socket to the worker is full, the event is lost. That is acceptable, because it only
+    // delays the report of a crash loop.
     let forward = |notices: &Notices<'_>, event| _ = notices.send(&event);
-    // An error-level span identifies the keeper at every log level.
+    // The span adds the partition to the keeper's log lines. It has the error level, so that it is
+    // enabled at every verbosity.
     let span = tracing::error_span!("exec", partition = first.partition);
     tokio::select! {
         biased;
@@ -84,13 +89,15 @@ async fn next(orders: &mut Lines<impl AsyncBufRead + Unpin>) -> Option<Order> {
 /// The keeper's view of its partition.
 struct Held {
     latest: Cell<Order>,
-    /// Latches once set, because the program has been told to stop.
+    /// Whether ownership has ended. Once set, this is never cleared, even by a later renewal,
+    /// because the program has already been told to stop.
     is_over: Cell<bool>,
     changed: Notify,
 }
 
 impl Held {
-    /// Returns when ownership ends if the worker hangs and sends no more updates.
+    /// Returns the time at which ownership ends unless the worker sends another update. This lets
+    /// the keeper stop the program in time even if the worker hangs.
     fn ends(&self) -> Instant {
         let Order { deadline, grace, .. } = self.latest.get();
         let grace = u64::try_from(grace.as_nanos()).unwrap_or(u64::MAX);

@@ -1,5 +1,5 @@
-//! Spawning and IPC for the processes of `exec`. A child's standard input is a socket to its
-//! parent.
+//! Spawns the internal processes of `exec`, and lets them talk to each other. Each child's standard
+//! input is a socket that is connected to its parent.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -18,15 +18,17 @@ use tokio::signal::unix::{SignalKind, signal};
 /// The environment variable that selects a process's role. All roles get the same arguments.
 pub(super) const ROLE: &str = "N_AND_I_SUPERVISED";
 
-/// A child's message to its parent, as a line of JSON: the program's deadline in nanoseconds of the
-/// boot clock, and its process group (0 before it starts).
+/// The message that a child sends to its parent, as a line of JSON. It contains the program's
+/// deadline, in nanoseconds on the boot clock, and the program's process group, which is 0 until
+/// the program has started.
 pub(super) type Notice = (u64, i32);
 
 /// The deadline when no program runs.
 pub(super) const NEVER: Instant = Instant::from_nanos(u64::MAX);
 
-/// Returns a command that re-executes this binary, even if its file was replaced, and the parent's
-/// end of the socket.
+/// Builds the command for a child process with the given role, and returns it with the parent's end
+/// of the socket to that child. The command runs this same binary, even if its file has since been
+/// replaced.
 pub(super) fn below(role: &str) -> io::Result<(CommandWrap, UnixStream)> {
     let path = if cfg!(target_os = "linux") {
         PathBuf::from("/proc/self/exe")
@@ -45,8 +47,8 @@ pub(super) fn below(role: &str) -> io::Result<(CommandWrap, UnixStream)> {
     Ok((command, socket))
 }
 
-/// Returns the socket to the parent, and ignores termination signals, so that only the parent
-/// triggers a shutdown.
+/// Returns the socket to the parent. This also makes the process ignore termination signals, so
+/// that only the parent can trigger a shutdown.
 pub(super) fn parent_socket() -> io::Result<UnixStream> {
     // A service manager sends these signals to every process of the service.
     for kind in
@@ -62,9 +64,10 @@ pub(super) fn parent_socket() -> io::Result<UnixStream> {
 #[derive(Debug)]
 pub(super) struct Notices<'a> {
     socket: WriteHalf<'a>,
-    /// Used to skip duplicates.
+    /// The notice that was sent last, which is kept to avoid sending duplicates.
     last_sent: Notice,
-    /// Whether a deadline of the current run had passed before the next one was reported.
+    /// Whether, during the current run, a reported deadline has ever passed before the next one was
+    /// reported. If so, the parent may have killed the program.
     was_overdue: bool,
 }
 
@@ -82,10 +85,12 @@ impl<'a> Notices<'a> {
         }
     }
 
-    /// Returns whether the parent has killed the current run, which has ended with `status`.
+    /// Returns whether the current run, which has ended with `status`, was killed by the parent for
+    /// missing its deadline.
     ///
-    /// The lease cannot tell. If this process freezes just after a renewal, the parent enforces the
-    /// deadline from before that renewal, while the lease is still live.
+    /// The state of the lease does not answer this question. If this process freezes just after a
+    /// renewal, before it has reported the new deadline, the parent kills the program at the old
+    /// deadline although the lease is still live.
     pub(super) fn has_parent_killed(&self, status: ExitStatus) -> bool {
         status.signal() == Some(Signal::KILL.as_raw()) && self.is_overdue()
     }

@@ -1,8 +1,9 @@
 //! Load reports from programs.
 //!
-//! Without JSON lines, the program writes lines such as `3 1500` to a pipe. Short writes to a pipe
-//! are atomic, so all of a worker's programs and their children share one. It needs no writable
-//! directory, and leaves no file behind.
+//! Without `--socket` or `--json-lines`, the program reports load by writing lines such as `3 1500`
+//! to a pipe. Short writes to a pipe are atomic, so all of a worker's programs and their children
+//! can share the same pipe. Unlike a regular file, a pipe needs no writable directory, and leaves
+//! nothing behind.
 
 use std::io::{self, BufRead, BufReader, PipeWriter, Read};
 use std::os::fd::AsRawFd;
@@ -13,20 +14,20 @@ use n_and_i::Handle;
 use crate::escape;
 use crate::exec::Exec;
 
-/// The environment variable with the path.
+/// The environment variable that tells the program where to write its load reports.
 pub(super) const LOAD_FILE: &str = "N_AND_I_LOAD_FILE";
 /// The longest report, including its newline.
 const LINE_BYTES: u64 = 512;
 
-/// Passes reports on to the library until it is dropped.
+/// The pipe for load reports. The reports are passed on to the library until this value is dropped.
 pub(super) struct LoadFile {
     pub(super) path: String,
     _pipe: Option<PipeWriter>,
 }
 
 impl LoadFile {
-    /// Without load balancing, the path discards the reports, so that the same program runs in any
-    /// group.
+    /// Opens the pipe. Without load balancing, the path is `/dev/null` instead, so that a program
+    /// that reports load can run unchanged in any group.
     pub(super) fn open(exec: &Exec, handle: Handle) -> io::Result<Self> {
         let count = match exec.group.group().partitions() {
             Some(count) if exec.balances_load => count,
@@ -51,7 +52,8 @@ fn path_of(pipe: &PipeWriter) -> io::Result<String> {
     Ok(format!("/dev/fd/{}", pipe.as_raw_fd()))
 }
 
-/// Delivers each line with its newline. Of a longer line than allowed, it delivers only the start.
+/// Passes each line to `deliver`, including its newline. A line that is longer than `LINE_BYTES` is
+/// truncated, and so has no newline.
 fn read_lines(mut input: impl BufRead, mut deliver: impl FnMut(&str)) -> io::Result<()> {
     let mut line = Vec::new();
     while input.by_ref().take(LINE_BYTES).read_until(b'\n', &mut line)? > 0 {
@@ -69,8 +71,8 @@ fn parse(line: &str) -> Option<(i32, f64)> {
     Some((partition.parse().ok()?, amount.trim_start().parse().ok()?))
 }
 
-/// Records a program's reports. It warns about the first bad one only, because a program may report
-/// after each job.
+/// Records a program's load reports. Only the first invalid report causes a warning, because a
+/// program that reports after each job would otherwise flood the log.
 pub(super) struct LoadReports {
     handle: Handle,
     partitions: i32,
@@ -82,7 +84,7 @@ impl LoadReports {
         Self { handle, partitions, has_warned: false }
     }
 
-    /// The library checks the amount.
+    /// Records a report if the partition exists. The amount is validated by the library.
     pub(super) fn record(&mut self, partition: i32, amount: f64) {
         if (0..self.partitions).contains(&partition) {
             self.handle.record_load(partition, amount);

@@ -1,5 +1,5 @@
-//! The good news in the default log. Without it, the last line of a healthy worker would say that
-//! it waits, or that its store has failed.
+//! Logs that things are going well, even at the default verbosity. Without these events, the last
+//! log line of a healthy worker would say that it is waiting, or that its store has failed.
 
 use std::convert::Infallible;
 use std::sync::Once;
@@ -13,13 +13,14 @@ use crate::logging::{PROGRESS, store_failures};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Logs that the worker has got work, unless it has had some before.
+/// Logs that the worker has work. Only the first call logs anything.
 pub(super) fn log_first_work(group: &Group) {
     static FIRST: Once = Once::new();
     FIRST.call_once(|| tracing::info!(target: PROGRESS, group = group.name(), "worker has tasks"));
 }
 
-/// Logs the first renewal after each logged failure of the store.
+/// Logs that the store is back whenever the worker renews its lease after a store failure was
+/// logged.
 pub(super) async fn log_recoveries(exec: &Exec) -> Infallible {
     let mut resolved = None;
     loop {

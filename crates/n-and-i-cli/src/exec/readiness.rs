@@ -1,4 +1,4 @@
-//! Keeps the ready file, and ends `exec` if the password is wrong at the start.
+//! Creates and removes the ready file. Also makes `exec` exit if its password is wrong at startup.
 //!
 //! The file exists from the worker's first contact with its store, except while the worker's
 //! [health](super::health) says that its program keeps crashing.
@@ -46,23 +46,25 @@ impl Readiness {
         self.is_program_away.set(is_away);
     }
 
-    /// Follows the status of a worker that has just joined. A process joins only once.
+    /// Starts to track the status of the worker, which has just joined the group. A process joins
+    /// only once, so later calls are ignored.
     pub(super) fn follow(&self, worker: Handle) {
         self.worker.get_or_init(|| worker);
     }
 
-    /// Keeps the file while the worker is ready. Fails if Redis refuses a worker that has never
-    /// renewed.
+    /// Creates and removes the ready file as the worker's readiness changes. Fails if Redis refuses
+    /// the credentials before the worker has ever renewed its lease.
     pub(super) async fn watch(&self, place: &Place) -> io::Result<Infallible> {
         let has_renewed = |status: Status| status.since_renewal.is_some() || status.is_healthy();
         // Check the credentials before creating the file. With `--moved-from`, a worker that waits
-        // for the old group to end is ready without any request to the new store, so its readiness
-        // says nothing about that store's password.
+        // for the old group to end counts as ready before it has sent any request to the new store.
+        // So being ready does not prove that the password for that store is right.
         tokio::select! {
             biased;
             () = self.wait_until(has_renewed) => {}
             checked = check_credentials(place) => {
-                // A worker that has renewed may own tasks, so it must not exit abruptly.
+                // Ignore a failed check if the worker has renewed its lease in the meantime. It may
+                // own tasks by now, so it must not exit abruptly.
                 if !self.is(has_renewed) {
                     checked?;
                 }
@@ -70,8 +72,9 @@ impl Readiness {
         }
         let Some(path) = &self.file else { return pending().await };
         loop {
-            // A worker that the supervisor has restarted finds the file of its predecessor, and may
-            // be failing before it has ever been ready. So wait for either.
+            // Wait until the worker is either ready or failing. If the supervisor has restarted the
+            // worker, the previous worker's file still exists. It must be removed if this worker
+            // starts failing, even if this worker has never been ready.
             let is_ready = |status: &Status| status.is_ready && !self.is_program_away.get();
             self.wait_until(|status| self.is_failing(&status) || is_ready(&status)).await;
             if self.is(|status| self.is_failing(&status)) {
@@ -84,10 +87,12 @@ impl Readiness {
         }
     }
 
-    /// Tells the health whether the worker is idle, and returns its verdict.
+    /// Returns whether the program keeps crashing, after telling the health tracker whether the
+    /// worker is idle.
     fn is_failing(&self, status: &Status) -> bool {
-        // A worker also lacks work during an outage of the store, and while its program is away.
-        // Neither counts as idle, or a broken release would become ready and replace an old pod.
+        // An idle worker eventually counts as recovered. A worker also has no work during an outage
+        // of the store, and while its program is disconnected, but neither case counts as idle.
+        // Otherwise a broken release would become ready, and would replace an old pod.
         let is_idle = matches!(status.state, WorkerState::Idle | WorkerState::Drained)
             && !self.is_program_away.get();
         let now = boot_time();

@@ -1,4 +1,5 @@
-//! Passes the standard input of `exec` to the worker, whose own standard input is the socket to the
+//! Passes the standard input of `exec` from the supervisor to the worker, as a file descriptor. The
+//! worker cannot simply inherit it, because the worker's own standard input is its socket to the
 //! supervisor.
 
 use std::io::{self, IoSlice, IoSliceMut, IsTerminal};
@@ -19,7 +20,8 @@ pub(super) fn send(socket: impl AsFd) -> io::Result<()> {
     let descriptors = [input.as_fd()];
     let mut space = [MaybeUninit::uninit(); SPACE];
     let mut control = SendAncillaryBuffer::new(&mut space);
-    // The program runs in a background process group, so reading a terminal would suspend it.
+    // Do not pass on a terminal. The program runs in a background process group, so it would be
+    // suspended if it read from the terminal.
     if !input.is_terminal() {
         control.push(SendAncillaryMessage::ScmRights(&descriptors));
     }
@@ -27,7 +29,8 @@ pub(super) fn send(socket: impl AsFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Receives the descriptor, or `None` for a terminal. Call this before any other read.
+/// Receives the descriptor, or `None` if the standard input of `exec` is a terminal. Call this
+/// before any other read from the socket.
 pub(super) fn receive(socket: impl AsFd) -> io::Result<Option<OwnedFd>> {
     let mut space = [MaybeUninit::uninit(); SPACE];
     let mut control = RecvAncillaryBuffer::new(&mut space);

@@ -1,6 +1,7 @@
 //! Writes log lines on another thread, for callers that must not wait for standard error.
 //!
-//! The program under `exec` shares that stream, and can fill it while a log collector lags.
+//! The program that `exec` runs writes to the same standard error. If a log collector falls behind,
+//! the program can fill that stream, and any write to it then blocks.
 
 use std::io::{self, Write};
 use std::sync::mpsc::{self, Receiver, SyncSender};
@@ -10,12 +11,13 @@ use std::time::Duration;
 
 use super::Output;
 
-/// How many lines can wait. Further ones are dropped.
+/// How many lines can be queued. Further lines are dropped.
 const CAPACITY: usize = 256;
-/// How long the waiting lines can delay the exit.
+/// How long the process waits at exit for the queued lines to be written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// `None` before the first line, so that most processes need no thread.
+/// The queue and its thread are created when the first line is written, so most processes never
+/// need the thread.
 static QUEUE: Mutex<Option<Queue>> = Mutex::new(None);
 
 /// A writer that never blocks.
@@ -27,7 +29,8 @@ impl Write for Background {
         if queue.is_none() {
             *queue = Queue::start().ok();
         }
-        // Return no error, because the subscriber would report it on standard error.
+        // Drop the line silently if it cannot be queued. If this returned an error, the subscriber
+        // would report it on standard error, which could block.
         if let Some(queue) = &*queue {
             let _ = queue.lines.try_send(line.to_vec());
         }

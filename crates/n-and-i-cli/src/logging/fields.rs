@@ -8,8 +8,8 @@ use tracing_subscriber::field::{RecordFields, VisitOutput};
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultVisitor, Writer};
 
-/// The default format, without the field `advice`. In that field the library says how to correct
-/// the Rust code that calls it, and users of the command have no such code.
+/// Formats fields in the default way, but omits the field `advice`. The library uses that field to
+/// explain how to correct the Rust code that calls it, which is of no use to users of the command.
 pub(super) struct WithoutAdvice;
 
 impl<'writer> FormatFields<'writer> for WithoutAdvice {

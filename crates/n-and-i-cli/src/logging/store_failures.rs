@@ -1,7 +1,7 @@
 //! Remembers when the log last showed a failure of the store.
 //!
-//! The worker's status would not do: it forgets a brief failure before anybody has read it, and
-//! does not know which failures the log has held back.
+//! The worker's status cannot be used for this. It may forget a brief failure before anybody has
+//! read it, and it does not know which failures were suppressed in the log.
 
 use std::fmt::Debug;
 use std::sync::{Mutex, PoisonError};
@@ -11,7 +11,8 @@ use tracing::field::Field;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
 
-/// Released messages never change.
+/// The messages of the events that report a store failure. Matching on their text is safe, because
+/// a log message never changes once it has been released.
 const MESSAGES: [&str; 3] = ["registration failed", "waiting for Redis", "waiting for PostgreSQL"];
 
 static LATEST: Mutex<Option<Instant>> = Mutex::new(None);
@@ -21,7 +22,8 @@ pub(crate) fn latest() -> Option<Instant> {
     *LATEST.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A layer that must sit behind the same filters as the log.
+/// A layer that records the time of each store failure. It must be behind the same filters as the
+/// log, so that it sees only the events that are actually logged.
 pub(super) struct Recorder;
 
 impl<S: Subscriber> Layer<S> for Recorder {

@@ -10,7 +10,8 @@ pub(super) struct FaultList {
 }
 
 impl FaultList {
-    /// All faults, or none while membership changes by plan.
+    /// Returns the default for `--faults`: none in a scenario with planned membership changes, and
+    /// all otherwise.
     pub(super) fn usual(is_planned: bool) -> Self {
         let (text, faults) =
             if is_planned { ("none", Faults::none()) } else { ("all", Faults::all()) };

@@ -8,7 +8,8 @@ use n_and_i::{FailureReport, Group, Handle};
 
 use crate::exec::metrics;
 
-/// How much of an error text is kept. The library publishes even less.
+/// How many characters of an error message are kept. The library truncates the message further
+/// before it publishes it.
 const ERROR_CHARACTERS: usize = 200;
 
 /// The partitions that the current run of the program has reported as failing.
@@ -34,8 +35,9 @@ impl Failures {
             .or_insert_with(|| self.handle.record_failure(partition, &error));
     }
 
-    /// Warns about a failure of a partition that the program does not hold. It warns only once,
-    /// because a program repeats its reports.
+    /// Logs a warning that the program has reported a failure for a partition that it does not
+    /// hold. Only the first such report is logged, because a program sends one for every failed
+    /// attempt.
     pub(super) fn reject(&mut self, partition: i32) {
         if !mem::replace(&mut self.has_warned, true) {
             let error = "the partition was not gained, or is already released";

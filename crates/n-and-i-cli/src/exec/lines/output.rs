@@ -1,4 +1,5 @@
-//! Separates messages from prints in the standard output of a program with `--json-lines`.
+//! With `--json-lines`, separates the protocol messages in the program's standard output from its
+//! ordinary output.
 
 use std::io::{self, BufRead, Read};
 
@@ -7,8 +8,8 @@ use serde_json::{Deserializer, Value};
 
 use super::messages::{MESSAGE_BYTES, Malformed, Message, parse, trim_start};
 
-/// Reads the output to its end, in bounded memory. Delivers the messages, and prints all other
-/// bytes.
+/// Reads the program's output until EOF. Messages are passed to `deliver`, and all other bytes to
+/// `print`. Memory use is bounded, however long a line is.
 pub(super) fn split_output(
     mut output: impl BufRead,
     mut print: impl FnMut(&[u8]),
@@ -34,7 +35,8 @@ fn split_line(
     deliver: &mut impl FnMut(Result<Message, Malformed>),
 ) {
     let Some(objects) = objects(trim_start(line)) else {
-        // Such a line is never a message, but may be a garbled acknowledgement.
+        // The line contains something other than complete JSON objects, so it is not a message. But
+        // it may be a garbled acknowledgement, which the user should hear about.
         if String::from_utf8_lossy(line).contains("released")
             && let Err(malformed) = parse(trim_start(line))
         {
@@ -62,11 +64,13 @@ fn split_line(
     }
 }
 
-/// Returns the values and their text, if the line is complete and consists of JSON objects only.
+/// Splits a line into JSON objects, and returns each with its source text. Returns `None` if the
+/// line is incomplete, or contains anything other than JSON objects.
 ///
-/// Python writes a print's text and its newline separately, so threads can put several objects on
-/// one line. An object next to other text may be a quotation in a log line, and must not release a
-/// partition.
+/// A line may contain several objects, because Python's `print` writes its text and its newline
+/// separately, so that the output of two threads can end up on one line. An object next to plain
+/// text is not accepted. It may be a message that is merely quoted in a log line, and that must not
+/// release a partition.
 fn objects(line: &[u8]) -> Option<Vec<(Value, &[u8])>> {
     let mut stream = Deserializer::from_slice(line.strip_suffix(b"\n")?).into_iter::<Value>();
     let mut objects = Vec::new();

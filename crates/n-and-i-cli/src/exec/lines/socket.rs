@@ -15,10 +15,11 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-/// The delay after a failed `accept`, as for lack of file descriptors.
+/// The delay before retrying an `accept` that has failed, for example because there are no free
+/// file descriptors.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// What each run of the program starts with.
+/// The socket's path and the standard input, which are the same for every run of the program.
 pub(super) struct Socket {
     pub(super) path: PathBuf,
     /// The standard input of `exec`, unless it is a terminal.
@@ -30,12 +31,14 @@ impl Socket {
         self.stdin.as_ref().map_or(Ok(Stdio::null()), |stdin| Ok(stdin.try_clone()?.into()))
     }
 
-    /// Binds the path again, so that no connection of an earlier run waits in the backlog.
+    /// Creates a new listener at the socket's path. Each run gets its own listener, so that it
+    /// cannot pick up a connection that an earlier run has left in the backlog.
     pub(super) fn listen(&self) -> io::Result<Listener> {
-        // If the old socket stays, `bind` reports it.
+        // Ignore errors. If the old socket file cannot be removed, `bind` fails and reports the
+        // problem.
         let _ = fs::remove_file(&self.path);
-        // A cleaner of temporary files may have removed the directory. Usually it exists, and this
-        // fails.
+        // Recreate the directory, in case a cleaner of temporary files has removed it. Ignore
+        // errors, because the directory usually still exists.
         let _ = self.path.parent().map(|parent| DirBuilder::new().mode(0o700).create(parent));
         let path = self.path.display().to_string();
         let listener = check_private(&self.path)
@@ -44,7 +47,7 @@ impl Socket {
         let (sender, first) = oneshot::channel();
         let mut task = JoinSet::new();
         task.spawn(async move {
-            // Sending fails only after the program's death.
+            // Ignore errors: the receiver is dropped only after the program has died.
             let _ = sender.send(accept(&listener).await);
             loop {
                 refuse(accept(&listener).await, &path).await;
@@ -64,8 +67,8 @@ fn check_private(socket: &Path) -> io::Result<()> {
     }
 }
 
-/// Accepts the first connection, and refuses all others until it is dropped. The default one
-/// accepts none.
+/// Accepts the first connection, and refuses all later ones until it is dropped.
+/// `Listener::default()` never yields a connection.
 #[derive(Default)]
 pub(super) struct Listener {
     first: Option<oneshot::Receiver<UnixStream>>,
@@ -73,7 +76,8 @@ pub(super) struct Listener {
 }
 
 impl Listener {
-    /// Returns the program's connection, and then never completes. Cancel safe.
+    /// Waits for the program's connection. Once it has been returned, further calls never complete.
+    /// Cancel safe.
     pub(super) async fn connection(&mut self) -> UnixStream {
         if let Some(first) = &mut self.first {
             let connection = first.await;
@@ -101,6 +105,7 @@ async fn refuse(mut connection: UnixStream, path: &str) {
     let pid = connection.peer_cred().ok().and_then(|peer| peer.pid());
     tracing::error!(pid, error, "second connection refused");
     let line = format!("{}\n", serde_json::json!({ "type": "error", "message": error }));
-    // One line fits the socket's buffer. The peer may be gone already.
+    // This write does not block, because one line fits in the socket's buffer. Ignore errors, since
+    // the peer may be gone already.
     let _ = connection.write_all(line.as_bytes()).await;
 }

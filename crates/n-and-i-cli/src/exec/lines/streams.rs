@@ -21,21 +21,22 @@ use crate::blocking::Blocking;
 
 /// How many lines are buffered in each direction.
 const BATCH: usize = 256;
-/// How long a dead program's last prints may delay its restart, or the worker's exit from the
-/// group.
+/// How long to wait for the remaining output of a program that has ended. This wait delays the
+/// program's restart, or the worker's departure from the group.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Splits the program's connection.
 pub(super) fn split_socket(connection: UnixStream) -> io::Result<(Input, Output)> {
     let connection = connection.into_std()?;
     let reader = BufReader::new(Blocking(connection.try_clone()?));
-    // Dropping this half shuts down only its own direction.
+    // Dropping this write half shuts down only the write direction, so the program sees EOF but can
+    // still send messages.
     let (_, writer) = UnixStream::from_std(connection)?.into_split();
     let output = Output::spawn(Arc::default(), |deliver| read_messages(reader, deliver))?;
     Ok((Input::new(writer), output))
 }
 
-/// The stream that the program reads. The default one is closed.
+/// The stream that the program reads. `Input::default()` is a closed stream.
 #[derive(Default)]
 pub(super) struct Input {
     stream: Option<Box<dyn AsyncWrite + Unpin>>,
@@ -53,7 +54,8 @@ impl Input {
         Self { stream: Some(Box::new(stream)), unwritten: Vec::new() }
     }
 
-    /// Takes a batch of events, if the previous batch is written.
+    /// Fills the write buffer with a batch of events from `next`. Does nothing until the previous
+    /// batch has been written completely.
     pub(super) fn refill(&mut self, next: impl FnMut() -> Option<Event>) {
         if self.unwritten.is_empty() {
             for event in std::iter::from_fn(next).take(BATCH) {
@@ -79,11 +81,12 @@ impl Input {
     }
 }
 
-/// The stream that the program writes. The default one has ended.
+/// The stream that the program writes. `Output::default()` is a stream that has already ended.
 #[derive(Default)]
 pub(super) struct Output {
     messages: Option<mpsc::Receiver<Message>>,
-    /// Whether a print is being written to the standard output of `exec`.
+    /// Whether the reader thread is in the middle of copying the program's output to the standard
+    /// output of `exec`.
     is_printing: Arc<AtomicBool>,
 }
 
@@ -106,14 +109,16 @@ impl Output {
         Ok((output, theirs.into()))
     }
 
-    /// Reads on a thread, because passing prints through can block.
+    /// Runs `read` on its own thread, because copying the program's ordinary output to our standard
+    /// output can block.
     fn spawn(
         is_printing: Arc<AtomicBool>,
         read: impl FnOnce(&dyn Fn(Result<Message, Malformed>)) -> io::Result<()> + Send + 'static,
     ) -> io::Result<Self> {
         let (sender, messages) = mpsc::channel(BATCH);
         thread::Builder::new().name("output".into()).spawn(move || {
-            // A program that exits with unread lines resets its socket.
+            // A connection reset is not worth logging. It happens whenever a program exits without
+            // having read all its lines.
             if let Err(error) = read(&|parsed| forward(parsed, &sender))
                 && error.kind() != io::ErrorKind::ConnectionReset
             {
@@ -123,8 +128,8 @@ impl Output {
         Ok(Self { messages: Some(messages), is_printing })
     }
 
-    /// Returns a batch of messages, or `None` at the end of the output, and then never completes.
-    /// Cancel safe.
+    /// Returns the next batch of messages, or `None` at the end of the stream. Once it has returned
+    /// `None`, further calls never complete. Cancel safe.
     pub(super) async fn read(&mut self) -> Option<Vec<Message>> {
         let Some(messages) = &mut self.messages else { return pending().await };
         let mut batch = Vec::new();
@@ -139,19 +144,21 @@ impl Output {
         self.messages.as_ref().is_none_or(mpsc::Receiver::is_closed)
     }
 
-    /// Waits a while for the last prints of a dead program, and discards its messages. Returns
-    /// whether prints still wait for the reader of our output.
+    /// Waits up to `FLUSH_TIMEOUT` for the remaining output of a program that has ended, and
+    /// discards any messages in it. Returns `true` if some output is still waiting to be written to
+    /// the standard output of `exec`.
     pub(super) async fn finish(&mut self) -> bool {
         let Some(messages) = &mut self.messages else { return false };
         let end = async { while messages.recv().await.is_some() {} };
-        // A process that `exec` cannot kill may keep the pipe open without printing.
+        // A timeout alone does not mean that output is waiting. A process that `exec` cannot kill
+        // may keep the pipe open without printing anything.
         timeout(FLUSH_TIMEOUT, end).await.is_err() && self.is_printing.load(Ordering::Relaxed)
     }
 }
 
 fn forward(parsed: Result<Message, Malformed>, messages: &mpsc::Sender<Message>) {
     match parsed {
-        // Sending fails only after the program's death.
+        // Ignore errors: the receiver is dropped only after the program has died.
         Ok(message) => drop(messages.blocking_send(message)),
         Err(Malformed { line, error }) => {
             tracing::error!(%line, %error, example = %EXAMPLE, "malformed message ignored");

@@ -1,8 +1,9 @@
 //! Decides when a program that has promised to send `alive` messages counts as hung. Sans-IO.
 //!
-//! The watchdog serves progress, not exclusivity. So it is no part of the
-//! [machine's deadline](super::machine::Machine::deadline), which the supervisor enforces even
-//! while this process is paused and reads no messages.
+//! The watchdog is there to keep work going, and exclusivity does not depend on it. That is why its
+//! timeout is not part of the [machine's deadline](super::machine::Machine::deadline). The
+//! supervisor enforces that deadline even while this process is paused, and so cannot read `alive`
+//! messages.
 
 use std::time::Duration;
 
@@ -24,7 +25,8 @@ pub(super) enum Watchdog {
         due: Instant,
         checked_at: Instant,
     },
-    /// The program is being stopped, and has the drain timeout to exit.
+    /// The program is being stopped. From now on only the drain timeout applies, and `alive`
+    /// messages are ignored.
     Retired,
 }
 
@@ -36,13 +38,14 @@ impl Watchdog {
         }
     }
 
-    /// Returns the period if the program has missed it.
+    /// Checks whether the program has failed to send `alive` in time. If so, returns the period
+    /// that it had promised.
     #[must_use]
     pub(super) fn poll_missed(&mut self, now: Instant) -> Option<Duration> {
         let Self::Armed { period, due, checked_at } = self else { return None };
-        // If this check is a whole tick late, `exec` itself was paused, as in a frozen container.
-        // The program may have been paused too, or its message may be unread. So it gets a fresh
-        // period.
+        // If this check is a whole tick late, `exec` itself was paused, for example in a frozen
+        // container. The program may have been paused too, or its message may be waiting unread. So
+        // start a new period instead of blaming the program.
         if now.saturating_duration_since(*checked_at) > 2 * tick(*period) {
             *due = now.saturating_add(*period);
         }

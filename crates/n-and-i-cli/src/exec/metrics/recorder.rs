@@ -1,8 +1,10 @@
-//! A recorder that leaves the counting of dropped work to `exec`.
+//! A metrics recorder that ignores the library's count of dropped work, because `exec` counts that
+//! itself.
 //!
 //! The library counts each partition task that it cancels at the drain deadline. `exec` kills the
-//! program just before that deadline, so whether any task is left to cancel is a race. With both
-//! counting, one kill would sometimes count again for each of the program's partitions.
+//! program just before that deadline, so it is a matter of timing whether any task is still left to
+//! cancel. If both counted, one kill would sometimes be counted once by `exec`, and then again for
+//! each of the program's partitions.
 
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use metrics_exporter_prometheus::PrometheusRecorder;
@@ -13,7 +15,8 @@ pub(super) struct ExecRecorder(pub(super) PrometheusRecorder);
 
 impl Recorder for ExecRecorder {
     fn register_counter(&self, key: &Key, metadata: &Metadata<'_>) -> Counter {
-        // Register it in any case, so that the series starts at zero.
+        // Register the counter even if the library's counts are discarded, so that the series
+        // starts at zero.
         let counter = self.0.register_counter(key, metadata);
         if key.name() == WORK_DROPPED && metadata.target() != TARGET {
             Counter::noop()

@@ -1,8 +1,10 @@
 //! The HTTP server for the metrics.
 //!
-//! It has its own thread, so that no scraper can delay a renewal or a kill. The exporter's own
-//! server accepts any number of connections, which could leave the worker without a file descriptor
-//! to reach its store or to start a program.
+//! The server runs on its own thread, so that a scraper cannot delay a renewal or a kill.
+//!
+//! The exporter's built-in server is not used, because it accepts any number of connections. They
+//! could use up the file descriptors that the worker needs to reach its store or to start a
+//! program.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -20,12 +22,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-/// How many connections stay open. One more closes the oldest.
+/// The maximum number of open connections. When another one arrives, the oldest is closed.
 const MAX_CONNECTIONS: usize = 16;
 /// An upper bound on the server's file descriptors: the connections, and a few for the listener and
 /// the runtime.
 pub(in crate::exec) const MAX_FILES: u64 = MAX_CONNECTIONS as u64 + 8;
-/// The delay after a failed `accept`, as for lack of file descriptors.
+/// The delay before retrying an `accept` that has failed, for example because there are no free
+/// file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 const UPKEEP_PERIOD: Duration = Duration::from_secs(5);
 
@@ -33,8 +36,8 @@ const UPKEEP_PERIOD: Duration = Duration::from_secs(5);
 pub(super) fn spawn(listener: net::TcpListener, recorder: PrometheusHandle) -> io::Result<()> {
     listener.set_nonblocking(true)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    // Nothing ever stops the server. The leak also spares the error paths below from dropping a
-    // runtime inside the worker's runtime, which would panic.
+    // Leak the runtime, since the server is never stopped. This also keeps an early return below
+    // from dropping it inside the worker's runtime, which would panic.
     let runtime = &*Box::leak(Box::new(runtime));
     let listener = {
         let _context = runtime.enter();
@@ -69,7 +72,8 @@ async fn accept(listener: TcpListener, recorder: PrometheusHandle) -> Infallible
             && let Some(oldest) = connections.pop_front()
         {
             oldest.abort();
-            // Its descriptor is closed only when the task has ended.
+            // Wait for the aborted task, because its file descriptor is closed only once it has
+            // ended.
             let _ = oldest.await;
         }
         connections.push_back(tokio::spawn(answer(stream, recorder.clone())));
@@ -84,6 +88,6 @@ async fn answer(stream: TcpStream, recorder: PrometheusHandle) {
     });
     let connection =
         http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), render);
-    // A failed scrape is for the scraper to report.
+    // Ignore errors. If a scrape fails, the scraper reports that.
     let _ = connection.await;
 }
