@@ -1,4 +1,4 @@
-//! What makes `inspect` exit with 1.
+//! Findings: the problems that `inspect` reports, and that make it exit with code 1.
 
 use serde::Serialize;
 

@@ -20,7 +20,8 @@ pub(super) enum State {
     Settled,
     Changing,
     Flapping,
-    /// The group has moved elsewhere. Only its guard is left here, which keeps old workers out.
+    /// The group has moved elsewhere. All that is left here is a guard, which is a placeholder
+    /// group that keeps old workers out.
     Moved,
 }
 
@@ -30,8 +31,8 @@ pub(super) struct Open {
     pub(super) interval: u64,
     /// How many workers have registered so far.
     pub(super) count: u64,
-    /// Whether the previous interval is a valid basis for leases. `None` before the first
-    /// registration.
+    /// Whether leases may be based on the previous interval's count. `None` until a worker has
+    /// registered in this interval.
     pub(super) rests: Option<bool>,
 }
 
@@ -41,7 +42,7 @@ pub(super) struct Closed {
     pub(super) count: u64,
 }
 
-/// The closed intervals of a group that were seen since the start.
+/// The worker counts of the intervals that `inspect` has seen since it started.
 #[derive(Debug, Default)]
 pub(super) struct History {
     /// The interval length in milliseconds.
@@ -50,8 +51,10 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Records counts by interval. The last count recorded for the open interval becomes its final
-    /// count.
+    /// Records the `known` worker count of each interval, and returns the consecutive closed
+    /// intervals before the `open` one, oldest first.
+    ///
+    /// The last count that was recorded for an interval while it was open becomes its final count.
     pub(super) fn learn(
         &mut self,
         length: u64,
@@ -97,7 +100,8 @@ pub(super) fn format_count(count: usize, noun: &str) -> String {
     format!("{count} {noun}{plural}")
 }
 
-/// Returns the first names in alphabetical order, and the number of the others.
+/// Formats the first three names in alphabetical order, and counts the rest, as in
+/// `a, b, c and 2 more`.
 pub(super) fn format_names(mut names: Vec<String>) -> String {
     const NAMED: usize = 3;
     names.sort();

@@ -39,7 +39,8 @@ impl Inspector {
         }
     }
 
-    /// Repeats the scan for other implementations' counters from time to time, for `--watch`.
+    /// Makes later snapshots periodically repeat the scan for the counters of other
+    /// implementations. `--watch` needs this, because the scan normally runs only once.
     pub(super) fn repeat_scans(&mut self) {
         if let Source::Redis(redis) = &mut self.source {
             redis.repeat_scans();
@@ -97,11 +98,11 @@ impl Source {
         report
     }
 
-    /// Returns the tags of the groups of every prefix.
+    /// Returns the tags (prefix and name) of all groups in the store.
     ///
-    /// The caller will take a snapshot of each group. So later snapshots avoid the checks that read
-    /// the whole store: on Redis they skip the scan for counters, and on PostgreSQL they share one
-    /// trial request.
+    /// The caller will go on to take a snapshot of each group, so this call also stops later
+    /// snapshots from repeating the checks that read the whole store. On Redis, they skip the scan
+    /// for counters. On PostgreSQL, they share one trial request.
     pub(super) async fn all_tags(&mut self) -> Result<Vec<String>, Finding> {
         match self {
             Self::Redis(redis) => redis.all_tags().await.map_err(|mut finding| {

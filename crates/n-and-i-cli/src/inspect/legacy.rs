@@ -1,3 +1,4 @@
-//! Groups that use the deprecated counted partitions.
+//! Groups that use the deprecated legacy protocol, which derives a worker's partitions from its
+//! pair.
 
 pub(super) mod members;

@@ -14,7 +14,8 @@ use crate::inspect::inspector::Source;
 use crate::inspect::name::GroupName;
 use crate::inspect::report::Report;
 
-/// Serialized directly for `--json`, so the field names are public.
+/// The groups of a server. This is serialized directly for `--json`, so the field names are part of
+/// the public interface.
 #[derive(Debug, Serialize)]
 pub(super) struct GroupList {
     groups: Vec<Entry>,
@@ -39,8 +40,9 @@ impl GroupList {
         let tags = source.all_tags().await?;
         let mut seen = BTreeSet::new();
         let mut groups = Vec::new();
-        // Keep the order of the tags, so that a cluster's primaries are read one after the other.
-        // In the order of the names, most groups would need a new connection.
+        // The tags of a cluster are ordered by primary. Keep that order here, so that the primaries
+        // are read one after the other. If we sorted by name first, most groups would need a new
+        // connection.
         for name in tags.iter().filter_map(|tag| GroupName::of_tag(tag)) {
             let is_selected = prefix.is_empty() || name.prefix == prefix;
             if !is_selected || !seen.insert(name.clone()) {
@@ -64,7 +66,8 @@ impl GroupList {
 
 impl Entry {
     fn new(name: GroupName, report: Report) -> Self {
-        // The summary adds the findings, which say why the state is unknown.
+        // If the state is unknown, show the summary, because it includes the findings that explain
+        // why.
         let description = if report.state.is_none() { report.summary() } else { report.describe() };
         let text = escape::line(format_args!("{}: {description}", report.title()));
         let members = report.size.or(report.closed.last().map(|closed| closed.count));

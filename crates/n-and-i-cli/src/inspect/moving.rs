@@ -1,8 +1,9 @@
-//! Recognizing a move at the group's old location.
+//! Recognizes, at a group's old location, that the group is moving or has moved.
 //!
-//! Workers with `moved_from` join a guard group there, with one partition and their own interval
-//! plus 1 ms. The store refuses the guard while the old group runs, and refuses the old group
-//! afterwards.
+//! New workers that are configured with `moved_from` also join a *guard* group at the old location.
+//! The guard has one partition, and its interval is 1 ms longer than the workers' own. Its terms
+//! conflict with those of the old group, so the store refuses the guard while the old workers are
+//! running. Once the guard has taken over, the store refuses the old workers.
 
 use std::fmt;
 
@@ -18,16 +19,18 @@ pub(super) enum Move {
     },
     Guarding {
         workers: usize,
-        /// Whether old workers still ask to join. A finding reports them.
+        /// Whether old workers are still trying to join. If so, a finding reports them.
         #[serde(skip)]
         refuses_old_workers: bool,
     },
 }
 
-/// Whether these are a guard's terms. `others` are the terms that compete for the same name.
+/// Returns whether `terms` look like those of a guard. `others` are the terms of other workers that
+/// compete for the same group name.
 ///
-/// The store has no marker for a guard, and a move may also change the interval. So 1 ms more than
-/// any multiple of 10 ms counts too.
+/// The store does not mark guards, so they can only be recognized by their terms: one partition,
+/// and an interval that is 1 ms longer than one of the `others`. A move may also change the
+/// interval, so an interval of 1 ms more than any multiple of 10 ms is accepted too.
 pub(super) fn is_guard(terms: Terms, others: &[Terms]) -> bool {
     let base = terms.interval_millis().saturating_sub(1);
     let is_round = base > 0 && base.is_multiple_of(10);
@@ -42,7 +45,8 @@ impl fmt::Display for Move {
             Self::Guarding { workers, refuses_old_workers: true } => {
                 (workers, "keeping old workers out; keep moved-from, and stop those workers first")
             }
-            // The store cannot see an old worker that is frozen or cut off.
+            // An old worker that is frozen or cut off is invisible to the store, so the user must
+            // still check that all of them have exited.
             Self::Guarding { workers, refuses_old_workers: false } => (
                 workers,
                 "keeping old workers out; once every old worker has exited, deploy without moved-from",

@@ -15,8 +15,8 @@ impl GroupName {
     /// Parses a tag such as `prod:{feeds}`.
     pub(super) fn of_tag(tag: &str) -> Option<Self> {
         let (prefix, name) = tag.strip_suffix('}')?.split_once('{')?;
-        // A group's name cannot contain braces, so this key is no group. Workers create such keys
-        // to find out whether two registries are the same.
+        // A group's name cannot contain braces, so this key does not belong to a group. Workers
+        // create such keys to test whether two registries use the same store.
         if name.contains(['{', '}']) {
             return None;
         }

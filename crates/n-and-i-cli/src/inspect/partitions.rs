@@ -27,7 +27,8 @@ pub(super) use self::symptoms::Symptoms;
 pub(super) struct Leases {
     view: View,
     summary: Summary,
-    /// Whether a worker counts as silent whose latest request may be less than an interval old.
+    /// Whether some worker was marked as silent on suspicion alone. Its latest request may then be
+    /// less than an interval old.
     has_early_suspect: bool,
 }
 
@@ -63,7 +64,8 @@ impl Leases {
         self.with(Phase::Member).count() as u64
     }
 
-    /// Returns whether all workers are gone, so that the next one starts a new table.
+    /// Returns whether all workers have left or have long been silent, so that the next worker to
+    /// join starts a new table.
     pub(super) fn is_expired(&self) -> bool {
         self.view.workers.is_empty()
             || self.now().saturating_sub(self.view.last_request.as_micros()) > 12 * self.micros()
@@ -103,8 +105,8 @@ impl Leases {
         }
     }
 
-    /// Returns the closed intervals in which the group must have had its current size, because no
-    /// partition has moved since.
+    /// Returns the numbers of the recent closed intervals in which the group must already have had
+    /// its current size. We can infer that size because no partition has moved since then.
     pub(super) fn same_since(&self) -> Vec<u64> {
         let open = self.now() / self.micros();
         let size = self.size();
@@ -176,7 +178,8 @@ impl Leases {
             .collect()
     }
 
-    /// Returns the group's partitions that are neither owned, free nor perhaps leased.
+    /// Returns the partitions that the table does not list anywhere: not under a worker, not as
+    /// free, and not as possibly leased from an earlier era.
     fn missing(&self) -> PartitionSet {
         let View { terms, workers, free, unknown, .. } = &self.view;
         let listed = workers.iter().map(|worker| &worker.partitions).chain([free, unknown]);
@@ -189,7 +192,10 @@ fn public_terms(terms: partitions::Terms) -> Terms {
     Terms::new(Duration::from_millis(terms.interval_millis.into()), count)
 }
 
-/// A worker that shuts down leaves the table with its last partition, but a drained one stays.
+/// Returns whether the worker has been drained, and is still running.
+///
+/// A worker that shuts down is in the same phase, but it is removed from the table when it releases
+/// its last partition. A drained worker stays in the table.
 fn is_drained(worker: &WorkerView) -> bool {
     worker.phase == Phase::Leaving && worker.partitions.is_empty()
 }

@@ -8,7 +8,8 @@ use crate::inspect::name::GroupName;
 const MAX_SUGGESTIONS: usize = 3;
 /// The lowest Jaro-Winkler similarity, from 0 to 1, at which a name is suggested.
 const MIN_SIMILARITY: f64 = 0.85;
-/// The comparison takes quadratic time, and the length of a group's name has no limit.
+/// How many characters of a name are compared. The comparison takes quadratic time, and a group's
+/// name can be of any length.
 const MAX_COMPARED_CHARACTERS: usize = 256;
 
 /// Returns the closest matches among `tags`, which look like `prod:{feeds}`.

@@ -1,40 +1,46 @@
-//! How long refused workers wait for a group with other parameters, once its workers are gone.
+//! Calculates how long new workers must wait before they can replace a group with different
+//! parameters, once that group's workers are gone.
 //!
-//! The wait is rule 10 of each protocol in `docs/internals`. It is safe, so nothing shortens it,
-//! but after a long interval it looks like a hang.
+//! The wait follows from rule 10 of each protocol in `docs/internals`. It is there for safety, so
+//! nothing shortens it. But if the old group had a long interval, the wait looks like a hang, so
+//! `inspect` tells the user how long it can take.
 
 use std::time::Duration;
 
 use n_and_i::Terms;
 
 const USUAL_INTERVAL: Duration = Duration::from_secs(5);
-/// Above this, workers warn too.
+/// `inspect` adds a note for any interval longer than this. Workers log a warning at the same
+/// threshold.
 const LONGEST_USUAL_INTERVAL: Duration = Duration::from_mins(1);
 const WAY_OUT: &str = "See \"Ending a long wait\" in docs/operations/reconfiguring.md";
 
-/// Returns the most seconds until `new` workers own tasks. They count from the last request of the
-/// `old` group, or from the start of the new workers if that is later.
+/// Returns the longest time, in seconds, until workers with the `new` terms own tasks. The time is
+/// measured from the last request of the `old` group, or from the start of the new workers if that
+/// is later.
 pub(super) fn longest_wait_seconds(old: Terms, new: Terms) -> u64 {
     let old_interval = old.interval_millis();
     let new_interval = new.interval_millis();
     let longer = old_interval.max(new_interval);
     let for_old_group = match (old.partitions(), new.partitions()) {
-        // A lease, plus the margin for drift. If the old key expires just before that wait ends,
-        // the workers cannot tell that from data loss, and wait as long again.
+        // The new workers wait for the length of a lease, plus a margin for clock drift. If the old
+        // group's key expires just before that wait ends, they cannot tell the expiry from data
+        // loss, and wait for the same time again.
         (_, Some(_)) => 2 * (2 * longer + longer / 32),
-        // Redis keeps the key of pairs for three intervals, and a lease table for up to seven.
-        // Workers with pairs wait until it has then stayed absent for one more. Then they wait for
-        // two further intervals, plus the margin for drift.
+        // Redis keeps the old group's key for three intervals if that group had pairs, and for up
+        // to seven if it had a lease table. New workers with pairs wait until the key has been
+        // absent for one more interval. They then wait for two further intervals, plus a margin for
+        // clock drift.
         (None, None) => (3 + 1 + 2) * old_interval + old_interval / 8,
         (Some(_), None) => (7 + 1 + 2) * old_interval + old_interval / 8,
     };
-    // The new workers notice each of those steps only at their next request. Those with pairs
-    // must then also agree on their number.
+    // Add some of the new workers' own intervals, because they notice each of those steps only with
+    // their next request. Workers with pairs must then also agree on how many of them there are.
     let new_intervals = if new.partitions().is_some() { 2 } else { 5 };
     (for_old_group + new_intervals * new_interval).div_ceil(1_000)
 }
 
-/// Returns the sentences on the wait for a remedy.
+/// Returns the part of a remedy that tells the user how long the new workers will have to wait.
 pub(super) fn describe_wait(old: Terms, new: Terms) -> String {
     let seconds = longest_wait_seconds(old, new);
     format!(
@@ -43,10 +49,12 @@ pub(super) fn describe_wait(old: Terms, new: Terms) -> String {
     )
 }
 
-/// Returns a note for a group whose interval is so long that its user will probably shorten it.
+/// Returns a note on the wait if the group's interval is so long that the user will probably want
+/// to shorten it.
 ///
-/// A finding would come too late or never: the store records no refused worker that shares in the
-/// other way.
+/// The note is shown in advance, because a finding about refused workers would come too late, or
+/// not at all. The store does not record a refused worker that uses pairs while the group uses
+/// partitions, or the other way round.
 pub(super) fn long_interval_note(terms: Terms) -> Option<String> {
     if Duration::from_millis(terms.interval_millis()) <= LONGEST_USUAL_INTERVAL {
         return None;

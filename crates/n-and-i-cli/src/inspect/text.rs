@@ -1,5 +1,5 @@
-//! A report as text, with the most urgent first: whether work is being done, the findings, the
-//! workers, and then the background.
+//! Formats a report as text. The most urgent information comes first: whether work is being done,
+//! then the findings, the workers, and finally the background.
 
 mod workers;
 
@@ -57,8 +57,9 @@ impl Text<'_> {
 
     fn write_findings(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let report = self.report;
-        // A group that was stopped or is starting has no finding. Omit "findings none" while no
-        // work is being done, because it would read as healthy.
+        // A group that was stopped or is starting has no findings, although it does no work. Omit
+        // the line "findings none" in that case, because it would suggest that the group is
+        // healthy.
         if report.findings.is_empty() && report.work.status != Status::None {
             row(f, "findings", "none")?;
         }

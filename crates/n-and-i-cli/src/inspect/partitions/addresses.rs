@@ -15,8 +15,10 @@ const UNREACHABLE_REMEDY: &str = "check that the address is like 10.0.0.7:80 or 
     client for it), that the worker's server listens there, and that no firewall or network policy blocks it. Until \
     then, drain the worker (n-and-i drain)";
 
-/// For how many intervals a group must have had no grant before a missing address counts. A rollout
-/// that introduces addresses also mixes workers with and without one, but each step is a grant.
+/// For how many intervals no partition must have been granted before a missing address is reported.
+///
+/// During a rollout that introduces addresses, it is normal that only some workers have one. Each
+/// step of a rollout grants partitions, so this delay prevents a false alarm.
 const MIXED_INTERVALS: u64 = 12;
 
 impl Leases {

@@ -1,9 +1,15 @@
-//! Finds silent workers on Redis, which numbers its answers but does not keep their times.
+//! Finds silent workers on Redis, that is, workers that have sent no request for an interval.
 //!
-//! The library judges from one view, so it must assume that all other workers ask as often as they
-//! can. If they have weights, are drained or have crashed too, they ask far less often, and a
-//! crashed worker is evicted before it counts as silent. `inspect` can look again. So it suspects a
-//! worker early, and clears it as soon as its number changes. From then on, it times the silence.
+//! Redis does not store the time of each worker's latest request. It only numbers its answers, so
+//! silence must be estimated from how many answers the other workers have received since.
+//!
+//! The library makes that estimate from a single view, so it must assume that all other workers
+//! send requests as often as they can. They send far fewer if they have weights, are drained or
+//! have also crashed. A crashed worker is then evicted before the library considers it silent.
+//!
+//! `inspect` can do better, because it takes several snapshots. It suspects a worker early, and
+//! drops the suspicion as soon as the worker's answer number changes. From then on, it measures the
+//! worker's silence by the time since that number last changed.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -29,27 +35,29 @@ pub(in crate::inspect) struct Silence {
 #[derive(Clone, Copy, Debug)]
 struct Sighting {
     number: u64,
-    /// The server's time of the first snapshot with this number, in microseconds.
+    /// The server's time of the first snapshot that showed this answer number, in microseconds.
     since: u64,
-    /// Whether an earlier snapshot had another number. If not, the answer may be of any age.
+    /// Whether an earlier snapshot showed a different number, which proves that the answer was new
+    /// at `since`. Otherwise the answer may be of any age.
     was_fresh: bool,
 }
 
 impl Silence {
-    /// Records a snapshot, and corrects which of its workers are silent.
+    /// Records the answer numbers of a snapshot, and uses them to correct each worker's `is_silent`
+    /// flag in `leases`.
     pub(in crate::inspect) fn observe(&mut self, leases: &mut Leases, numbers: &AnswerNumbers) {
         let now = leases.now();
         let interval = leases.micros();
         self.record(numbers, now);
-        // The library's verdict is exact in two cases, and needs no correction. On a server that
-        // does not detect data loss, the answer numbers are times. And if even the group's latest
-        // request is overdue, every worker is silent.
+        // In two cases, the library's `is_silent` flags are exact and need no correction. On a
+        // server that does not detect data loss, the answer numbers are timestamps. And if even the
+        // latest request of the whole group is overdue, every worker is silent.
         let view = &mut leases.view;
         if !view.detects_data_loss || view.is_overdue(Phase::Member, view.last_request) {
             return;
         }
         let latest_suspect = latest_suspect(numbers);
-        // Skip standbys: the table keeps the time of their requests, so their silence is exact.
+        // Skip standbys. The table stores the time of their requests, so their flags are exact.
         for worker in view.workers.iter_mut().filter(|worker| worker.phase != Phase::Standby) {
             let Some(sighting) = self.sightings.get(&worker.id) else { continue };
             if now.saturating_sub(sighting.since) > interval {
@@ -75,12 +83,13 @@ impl Silence {
     }
 }
 
-/// Returns the highest answer number at which a worker is suspected of being silent.
+/// Returns the highest answer number that is so old that its worker is suspected of being silent.
 ///
-/// Redis numbers the answers to all workers in one sequence. If `k` workers were answered after
-/// some worker, they use up at most `STABLE_REQUEST_RATE * k` numbers per interval while no
-/// partition moves. A worker that lags behind the newest number by more has probably sent nothing
-/// for an interval. Any worker with a lower number has been silent for even longer.
+/// Redis numbers its answers to all workers in one sequence. Suppose that `k` other workers have
+/// been answered since some worker's latest answer. While no partition moves, those `k` workers use
+/// at most `STABLE_REQUEST_RATE * k` numbers per interval. So if the worker's number is further
+/// behind the newest one than that, it has probably sent nothing for an interval. Any worker with a
+/// lower number has been silent for even longer.
 fn latest_suspect(numbers: &AnswerNumbers) -> Option<u64> {
     let mut numbers: Vec<_> = numbers.values().copied().collect();
     numbers.sort_unstable_by_key(|&number| Reverse(number));

@@ -1,4 +1,5 @@
-//! Findings for partitions on which no worker is working: why, and when that will end.
+//! Findings for partitions that no worker is working on. They say what the cause is, and when the
+//! stall will end.
 
 use n_and_i::partitions::Phase;
 
@@ -7,9 +8,11 @@ use super::{Leases, is_drained, name};
 use crate::inspect::finding::Finding;
 use crate::inspect::group::{format_count, format_names};
 
-/// A lease lasts two intervals. The survivors start to time it with their next request, and report
-/// its expiry with another. So partitions are free at most this long after their owner's last
-/// request, in tenths of an interval.
+/// The longest time from a crashed worker's last request until its partitions are free, in tenths
+/// of an interval.
+///
+/// A lease lasts two intervals. The rest is the delay of two requests by the surviving workers:
+/// they start timing the lease with their next request, and report its expiry with a later one.
 const EVICTION_TENTHS: u64 = 26;
 
 impl Leases {
@@ -46,8 +49,9 @@ impl Leases {
         Finding::new(problem, remedy)
     }
 
-    /// Returns a finding for the silent workers that hold up work: those that own partitions, and
-    /// members for which free partitions are waiting.
+    /// Returns a finding for the silent workers that hold up work. A silent worker does that if it
+    /// owns partitions, or if it is a member that has yet to collect its share of the free
+    /// partitions.
     fn silent_owners(&self, symptoms: &Symptoms) -> Option<Finding> {
         let mut names = Vec::new();
         let mut count = 0;
@@ -64,9 +68,10 @@ impl Leases {
         if names.is_empty() {
             return None;
         }
-        // Subtract the time for which the silence has certainly lasted. That is normally a whole
-        // interval. But a worker that was suspected early, from its answer number, is known to be
-        // silent only for the symptom's grace period, a third of an interval.
+        // To get the time that is left until the eviction, subtract the time for which the worker
+        // has certainly been silent. That is normally a whole interval. But if the worker was only
+        // suspected because of its answer number, we know only that it was silent during the
+        // symptom's grace period, which is a third of an interval.
         let used_tenths = if self.has_early_suspect { 3 } else { 10 };
         let seconds = self.seconds(EVICTION_TENTHS - used_tenths);
         let outlook = match count {

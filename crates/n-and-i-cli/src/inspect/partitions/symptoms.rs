@@ -1,10 +1,14 @@
-//! Tells a stall from a routine change, by how long its symptom lasts.
+//! Distinguishes a stall from a routine change by how long its symptoms last.
 //!
-//! One snapshot of a deployment can look like an outage. A worker that shuts down may look drained
-//! for a moment, and partitions are free between two owners. Redis estimates silence from the
-//! number of the others' requests, so it can take a live worker for silent while they poll eagerly.
-//! So each symptom has a grace period, and is confirmed once every snapshot in that period has
-//! shown it. `inspect` waits for the short grace periods before it reports.
+//! In a single snapshot, a normal deployment can look like an outage:
+//!
+//! - A worker that is shutting down may look drained for a moment.
+//! - A partition is free while it passes from one owner to the next.
+//! - On Redis, a worker's silence is estimated from the number of requests that the other workers
+//!   have sent. A live worker can therefore look silent while the others poll rapidly.
+//!
+//! So each symptom has a grace period, and is confirmed only once every snapshot in that period has
+//! shown it. `inspect` waits for the short grace periods to end before it reports.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,9 +27,9 @@ pub(super) enum Symptom {
     Silent(WorkerId),
     /// Every worker is drained or silent.
     NobodyLeft,
-    /// The store has started a new era (epoch) of the table, and workers have reclaimed only some
-    /// partitions. A new group cannot look like this, because there no partition has an owner until
-    /// all are free.
+    /// The store has started a new era (epoch) of the table, and workers have reclaimed some of the
+    /// partitions, but not all. A new group also starts an era, but never shows this symptom,
+    /// because none of its partitions gets an owner until all of them are free.
     DataLoss,
     Unowned(u16),
     /// The table lists this partition nowhere, so it would never be granted again.
@@ -68,7 +72,7 @@ impl Symptoms {
     }
 
     /// Returns the time until the next symptom would be confirmed. Ignores unowned partitions,
-    /// which every rebalance has.
+    /// because they occur in every rebalance.
     pub(super) fn next_confirmation(&self) -> Option<Duration> {
         let pending = self.current.iter().filter(|(symptom, observation)| {
             observation.remaining > 0 && !matches!(symptom, Symptom::Unowned(_))
@@ -81,8 +85,8 @@ impl Leases {
     /// Returns each symptom with its grace period in microseconds.
     fn symptoms(&self, is_silence_exact: bool) -> Vec<(Symptom, u64)> {
         let view = &self.view;
-        // A live worker sends a request every quarter of an interval, so a third is long enough to
-        // see one.
+        // A live worker sends a request every quarter of an interval, so watching it for a third of
+        // an interval is enough to see a request.
         let one_renewal = self.micros() / 3;
         let are_all_silent = view.is_overdue(Phase::Member, view.last_request);
         let era_age = self.now().saturating_sub(view.era.at.as_micros());
@@ -99,24 +103,26 @@ impl Leases {
             symptoms.push((Symptom::NobodyLeft, grace));
         }
         if !view.unknown.is_empty() && !self.is_starting() {
-            // Live workers keep working, and reclaim their partitions with their next renewal. So
-            // an era must be older than that before its unclaimed partitions are a stall.
+            // After data loss, live workers keep working, and reclaim their partitions with their
+            // next renewal. Unclaimed partitions therefore indicate a stall only once the era is
+            // old enough for every live worker to have renewed.
             //
-            // Redis is read in pages, so one snapshot can mix the times before and after the first
-            // grant of a new group, which looks like data loss. A grace period of 1 microsecond
-            // demands a second snapshot, which settles that.
+            // Even then, one snapshot is not enough. A Redis table is read in pages, so a snapshot
+            // can combine pages from before and after a new group's first grant, which looks like
+            // data loss. A grace period of 1 microsecond forces a second snapshot, which rules that
+            // out.
             let grace = if era_age > one_renewal { 1 } else { one_renewal };
             symptoms.push((Symptom::DataLoss, grace));
         }
 
-        // A partition that is released between two pages is missing from one snapshot of a healthy
-        // table, so this symptom needs a second snapshot too.
+        // If a partition is released between the reads of two pages, it can be missing from one
+        // snapshot of a healthy table. So this symptom also needs a second snapshot.
         symptoms.extend(self.missing().iter().map(|partition| (Symptom::Missing(partition), 1)));
 
         let grace = UNOWNED_INTERVALS * self.micros();
         symptoms.extend(view.free.iter().map(|partition| (Symptom::Unowned(partition), grace)));
-        // An unknown partition has had no owner since the table's era began. If that is longer ago
-        // than the grace period, one snapshot confirms the symptom.
+        // A partition in `unknown` has had no owner since the table's era began. If the era is
+        // already older than the grace period, one snapshot is enough to confirm the symptom.
         let grace = if era_age > grace { 0 } else { grace };
         symptoms.extend(view.unknown.iter().map(|partition| (Symptom::Unowned(partition), grace)));
         symptoms

@@ -1,8 +1,13 @@
-//! Reports a worker that keeps more than its share, perhaps because its saves fail.
+//! Reports a worker that keeps more than its share of partitions, perhaps because it cannot save
+//! their state.
 //!
-//! Notes do not list pinned partitions. But a save that keeps failing shows as a failure of work
-//! that still runs, and a member with such work and a surplus may be waiting for it. Work that
-//! has crashed earlier and now drains slowly looks the same, so the remedy names both causes.
+//! A worker pins a partition whose state it cannot save, and a rebalance does not revoke a pinned
+//! partition. Workers do not publish their pins, so we have to infer them. A save that keeps
+//! failing is published as a failure of work that is still running. If a member has such a failure
+//! and too many partitions, it may be waiting for a save to succeed.
+//!
+//! Work that crashed earlier and is now slow to drain looks the same, so the remedy names both
+//! causes.
 
 use n_and_i::partitions::{Phase, WorkerView};
 

@@ -12,7 +12,8 @@ pub(super) struct Health {
     lacks_standby: bool,
     /// The processes that hold locks on the lease tables while they wait for a standby.
     pub(super) stuck_commits: Vec<i32>,
-    /// The start of the installed `lease_1`.
+    /// The beginning of the source code of the installed function `lease_1`, which declares the
+    /// schema's revision.
     lease_source: Option<String>,
     forbidden_routines: Vec<String>,
     tables_without_key: Vec<String>,
@@ -69,7 +70,8 @@ impl Health {
     }
 }
 
-/// Returns the revision that `sql` declares. The first revision declared none.
+/// Returns the schema revision that `sql` declares. Revision 1 had no such declaration, so it is
+/// the default.
 fn revision(sql: &str) -> u32 {
     let declared = sql.split_once("schema_revision CONSTANT int := ");
     declared.and_then(|(_, rest)| rest.split(';').next()?.parse().ok()).unwrap_or(1)

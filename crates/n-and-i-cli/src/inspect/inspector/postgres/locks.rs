@@ -1,8 +1,8 @@
 //! Finds sessions that keep the lease tables or a group's rows locked.
 //!
-//! Each request of a worker holds locks for a moment, so only their age tells a fault. PostgreSQL
-//! shows every lock to every user, but hides the age of other users' transactions. So this module
-//! times the locks itself.
+//! Every request of a worker holds locks for a moment, so a lock is a problem only if it is held
+//! for long. PostgreSQL shows every lock to every user, but hides the age of other users'
+//! transactions. This module therefore polls the locks, and measures how long they last.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +14,8 @@ use tokio::time::{Instant, sleep};
 use super::{fetch_all, literal};
 use crate::inspect::finding::Finding;
 
-/// Twice the time after which a worker gives up waiting for a lock.
+/// How long a lock must be held before it is reported. This is twice the time after which a worker
+/// gives up waiting for a lock.
 const LONGEST_HOLD: Duration = Duration::from_secs(2);
 const POLL_PERIOD: Duration = Duration::from_millis(50);
 
@@ -31,11 +32,12 @@ struct Lock {
 pub(super) struct Locks(BTreeSet<Lock>);
 
 impl Locks {
-    /// Watches the locks that block `group` until they are released or count as lasting. Ignores
-    /// those of the `explained` processes.
+    /// Polls the locks that block `group`, and keeps those that are still held after
+    /// [`LONGEST_HOLD`]. Ignores the locks of the processes in `explained`, which another finding
+    /// already reports.
     ///
-    /// A lock that an earlier call has found needs no more watching. Otherwise `--list` would wait
-    /// for it once for each group.
+    /// Does not wait again for a lock that the previous call has found to be lasting. Otherwise
+    /// `--list` would wait for the same lock once for each group.
     pub(super) async fn watch(
         &mut self,
         connection: &mut PgConnection,
@@ -46,7 +48,8 @@ impl Locks {
         lasting.retain(|lock| !explained.contains(&lock.pid));
         let end = Instant::now() + LONGEST_HOLD;
         if !is_exact {
-            // The earlier call may have been for another group.
+            // These locks may be on the rows of other groups, and the previous call may have been
+            // for one of those groups. So do not reuse its result.
             self.0.clear();
         }
         while !lasting.is_subset(&self.0) && Instant::now() < end {
@@ -89,11 +92,13 @@ async fn blockers(connection: &mut PgConnection, group: &Group) -> Result<Blocke
     let mut held = current(connection).await?;
     let mut is_exact = true;
     if held.keys().any(|lock| lock.blocks_all_groups) {
-        // Asking for the locked rows would wait for the table.
+        // A whole table is blocked. Do not ask which rows are locked, because that query would have
+        // to wait for the table too.
         held.retain(|lock, _| lock.blocks_all_groups);
     } else if !held.is_empty() {
-        // The id on a row matches no session if the lock is shared, or was taken in a savepoint
-        // that is now released. Any of the sessions may then hold it.
+        // Match the transaction ids on the group's locked rows with those of the sessions. A row's
+        // id matches no session if the lock is shared, or if it was taken in a savepoint that has
+        // since been released. Any of the sessions may then hold the lock, so keep them all.
         let is_known = |id: &String| held.values().any(|ids| ids.contains(id));
         match row_lockers(connection, group).await?.filter(|lockers| lockers.iter().all(is_known)) {
             Some(lockers) => held.retain(|_, ids| ids.iter().any(|id| lockers.contains(id))),
@@ -118,7 +123,8 @@ async fn current(connection: &mut PgConnection) -> Result<BTreeMap<Lock, Vec<Str
     locks.collect()
 }
 
-/// Returns the transaction ids on the group's locked rows, or `None` if the server refuses to tell.
+/// Returns the ids of the transactions that have locked rows of the group, or `None` if the server
+/// refuses the query.
 async fn row_lockers(
     connection: &mut PgConnection,
     group: &Group,

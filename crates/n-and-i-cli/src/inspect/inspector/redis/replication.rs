@@ -12,7 +12,8 @@ use super::optional;
 use crate::inspect::inspector::split_brain::{Replication, Sentinel};
 use crate::inspect::inspector::trial::RESULT_TTL;
 
-/// Shorter than a server's timeout, because a frozen sentinel holds up the whole report.
+/// The timeout for asking a sentinel. It is shorter than that for a Redis server, because one
+/// frozen sentinel delays the whole report.
 const SENTINEL_TIMEOUT: Duration = Duration::from_secs(1);
 
 const SETTINGS_UNCHECKED: &str = "the values of the failover settings: run inspect as an administrator, or \
@@ -21,7 +22,7 @@ const SETTINGS_UNCHECKED: &str = "the values of the failover settings: run inspe
 const REPLICAS_UNCHECKED: &str = "the replicas' settings: each needs the primary's min-replicas-to-write and \
                                   min-replicas-max-lag, because Redis does not replicate settings";
 
-/// What the sentinels have answered. It is cached, because asking opens a connection to each.
+/// Caches the sentinels' answers, because asking them opens a new connection to each sentinel.
 #[derive(Debug, Default)]
 pub(super) struct SentinelCache {
     read_at: Option<Instant>,

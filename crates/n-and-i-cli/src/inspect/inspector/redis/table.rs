@@ -1,4 +1,5 @@
-//! Reads the library's view on the connection of `inspect`.
+//! Reads a group's lease table by running the library's view script on the connection that
+//! `inspect` has opened.
 
 use n_and_i::partitions::{ViewReply, ViewRequest};
 use n_and_i::scripts::{self, Answer, Call, Client};
@@ -17,7 +18,7 @@ pub(super) enum Table {
     UnknownFormat,
     /// The script has failed on the table's content, with this error.
     Damaged(String),
-    /// The read failed for this reason, although Redis replied.
+    /// Redis has replied, but the table could not be read, for the given reason.
     Unchecked(String),
 }
 
@@ -48,8 +49,10 @@ impl Table {
     }
 }
 
-/// Returns whether the script itself has failed. A server that is busy or loading has its own error
-/// codes. The trial reports a command that is denied or renamed, with the right remedy.
+/// Returns whether the error comes from the script itself, which suggests a damaged table.
+///
+/// That excludes a server that is busy or loading, which has its own error codes. It also excludes
+/// a command that is denied or renamed, which the trial requests report with the right remedy.
 fn is_script_failure(error: &RedisError) -> bool {
     let text = error.to_string();
     let is_refused = is_denial(&text) || text.contains("Unknown");
@@ -58,8 +61,9 @@ fn is_script_failure(error: &RedisError) -> bool {
         && !is_refused
 }
 
-/// Sends each script's text, so that reading needs no permission for `EVALSHA`. Keeps the client's
-/// error for diagnosis.
+/// A script client that always sends the full script with `EVAL`, so that reading the table needs
+/// no permission for `EVALSHA`. It keeps the original redis-rs error, so that a failure can be
+/// diagnosed.
 struct Eval<'a> {
     connection: &'a mut MultiplexedConnection,
     error: Option<RedisError>,
