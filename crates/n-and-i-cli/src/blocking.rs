@@ -6,10 +6,10 @@ use std::os::fd::AsFd;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::retry_on_intr;
 
-/// Waits instead of failing with `EAGAIN`.
+/// A reader or writer that waits until its descriptor is ready, instead of failing with `EAGAIN`.
 ///
-/// All processes that share a descriptor share its `O_NONBLOCK` flag, and Node sets it on its
-/// standard streams.
+/// All processes that share a descriptor also share its `O_NONBLOCK` flag, so another process can
+/// make it non-blocking. Node.js does that to its standard streams.
 pub(crate) struct Blocking<T>(pub(crate) T);
 
 impl<T: AsFd> Blocking<T> {

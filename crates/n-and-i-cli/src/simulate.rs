@@ -1,4 +1,5 @@
-//! Groups under faults in virtual time: a table of all runs, or a JSON object for each.
+//! The `simulate` command, which runs groups in virtual time and injects faults. It prints a table
+//! of all runs, or a JSON object for each run.
 
 pub(crate) mod table;
 
@@ -15,7 +16,8 @@ use crate::simulate::table::Table;
 
 /// The validated options of `simulate`.
 pub(crate) struct Simulation {
-    /// At least one. They are generated on demand, because there may be millions.
+    /// The runs to simulate, of which there is at least one. They are generated on demand, because
+    /// there may be millions.
     pub(crate) runs: Box<dyn Iterator<Item = Run>>,
     pub(crate) json: bool,
 }

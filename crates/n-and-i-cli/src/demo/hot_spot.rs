@@ -1,4 +1,5 @@
-//! Workers that balance by load. One worker's partitions become hot, and the group spreads them.
+//! A demo of load balancing. One worker's partitions become hot, and the group spreads them across
+//! its workers.
 
 use std::convert::Infallible;
 use std::io::{self, Write};
@@ -14,16 +15,18 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::output::ignore_closed_pipe;
 use crate::signals::Signals;
 
-/// Short, because the group plans once in twelve intervals.
+/// The group's interval. It is short, because the group makes a new plan only once every twelve
+/// intervals.
 const INTERVAL: Duration = Duration::from_millis(250);
 const WORKERS: [char; 3] = ['A', 'B', 'C'];
 const PARTITIONS: u8 = 36;
-/// Simulated requests per second and partition.
+/// The simulated requests per second for a partition that is not hot.
 const USUAL: u32 = 10;
 const HOT: u32 = 40;
 /// The requests per second for each character of a bar.
 const BAR_UNIT: u32 = 30;
-/// The group is even when the busiest worker has at most this multiple of the mean load.
+/// The load counts as evenly spread if the busiest worker has at most this multiple of the mean
+/// load.
 const EVEN: f64 = 1.2;
 const LIMIT: Duration = Duration::from_mins(2);
 
@@ -80,7 +83,7 @@ async fn run_script(traffic: &Mutex<Traffic>) -> io::Result<()> {
     show_until_even(traffic, start).await
 }
 
-/// Prints a line each second, until the group has been even for three lines.
+/// Prints the workers' loads once a second, until the load has been even for three lines in a row.
 async fn show_until_even(traffic: &Mutex<Traffic>, start: Instant) -> io::Result<()> {
     let mut even_lines = 0;
     while even_lines < 3 {
@@ -141,7 +144,8 @@ impl Traffic {
         }
     }
 
-    /// Returns the requests per second that each worker serves, and those that arrive.
+    /// Returns the requests per second that each worker serves, and the total that arrive per
+    /// second.
     fn loads(&self) -> ([u32; 3], u32) {
         let load = |worker| {
             self.shards

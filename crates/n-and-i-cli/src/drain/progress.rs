@@ -12,12 +12,14 @@ use n_and_i::{ServerTime, WorkerId};
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) enum Action {
     Drain,
-    /// Drains even the last worker, or one whose partitions the others have no room for.
+    /// Drains the worker even if it is the last one, or if the other workers have no room for its
+    /// partitions.
     ForceDrain,
     Resume,
 }
 
-/// What to do after a view. Each text continues a sentence that starts with the worker's name.
+/// What to do next, given the latest view. The text in a variant is printed after the worker's
+/// name, with which it forms a sentence.
 #[derive(PartialEq, Debug)]
 pub(super) enum Step {
     Send(ViewRequest),
@@ -44,7 +46,8 @@ pub(super) struct Progress {
     /// The stamp of the stored command.
     sent: Option<u64>,
     has_obeyed: bool,
-    /// Since when every view has shown the worker renewing despite an overdue command.
+    /// The time since which every view has shown the worker renewing its lease, although it should
+    /// already have obeyed the command.
     ignores_since: Option<ServerTime>,
     /// Every partition that the worker was seen to own.
     owned: PartitionSet,
@@ -64,8 +67,9 @@ impl Progress {
 
     /// Records that the request of [`Step::Send`] was accepted.
     pub(super) const fn accepted(&mut self, stamp: u64) {
-        // A command is sent again if the store has lost its data. A worker that had drained is then
-        // a member again while it claims its partitions, so forget that it has obeyed before.
+        // The command is sent again if the store has lost its data. A worker that had already
+        // drained is then a member again while it claims its partitions. Reset `has_obeyed`, so
+        // that this is not mistaken for an opposite command from someone else.
         self.sent = Some(stamp);
         self.has_obeyed = false;
     }
@@ -77,7 +81,8 @@ impl Progress {
             return self.without_worker(view);
         };
         self.owned = self.owned.iter().chain(worker.partitions.iter()).collect();
-        // Data loss deletes the command, or restores an earlier one.
+        // If the store loses data, our command may disappear or be replaced by an earlier one. So
+        // ignore a stored command that is older than the one we sent.
         let is_current = |command: &Command| self.sent.is_some_and(|sent| command.stamp >= sent);
         let Some(command) = worker.command.filter(is_current) else {
             if self.action == Action::Drain && is_in_service(worker) && !self.has_successor(view) {
@@ -108,7 +113,10 @@ impl Progress {
         }
     }
 
-    /// A worker that was stalled receives the command late, and obeys with its next request.
+    /// Decides what to do while the worker renews its lease, but has not obeyed an overdue command.
+    ///
+    /// A worker that was stalled receives the command late, and obeys only with its next request.
+    /// So this waits for one more interval before it fails.
     fn while_ignored(&mut self, view: &View, since: ServerTime) -> Step {
         self.ignores_since = Some(since);
         if is_active_after(view, since.as_micros(), 1) {
@@ -118,8 +126,11 @@ impl Progress {
         }
     }
 
-    /// A silent worker soon renews or is evicted, and a recovery soon ends. Only then is it clear
-    /// who is left.
+    /// Decides what to do if no other worker can currently take over the partitions.
+    ///
+    /// If the other workers are silent, or the store is recovering from data loss, it is not yet
+    /// clear whether this worker is the last one. Waiting settles that, because a silent worker
+    /// soon renews or is evicted, and a recovery soon ends.
     fn without_successor(&self, view: &View) -> Step {
         let has_lost_data = self.sent.is_some() && !view.unknown.is_empty();
         if has_lost_data || self.candidates(view).next().is_some() {
@@ -169,16 +180,18 @@ impl Progress {
         let limits: Vec<_> = limits.collect();
         let capacity = match limits.iter().min() {
             None => return false,
-            // Without a plan, all workers get equal shares, so the lowest limit applies to each of
-            // them.
+            // Without a load-balancing plan, all workers get equal shares, so the lowest limit
+            // applies to each of them.
             Some(lowest) if !summary.is_planned => lowest.saturating_mul(limits.len() as u64),
             Some(_) => limits.into_iter().fold(0, u64::saturating_add),
         };
         capacity < view.terms.partitions.into()
     }
 
-    /// Returns the other workers that are in service and not about to drain. Commands are stored by
-    /// compare-and-set, so of two concurrent drains, the later one sees the earlier one here.
+    /// Returns the other workers that are in service and not about to drain.
+    ///
+    /// Commands are stored by compare-and-set. So if two workers are drained concurrently, the
+    /// later drain sees the earlier one's command here, and does not count on that worker.
     fn candidates<'a>(&self, view: &'a View) -> impl Iterator<Item = &'a WorkerView> {
         view.workers.iter().filter(move |other| {
             let will_drain =
@@ -192,8 +205,8 @@ fn is_in_service(worker: &WorkerView) -> bool {
     matches!(worker.phase, Phase::Member | Phase::Standby)
 }
 
-/// Whether the group has been active for so long after the command that a worker with a live lease
-/// has received it.
+/// Returns whether the group has kept sending requests for so long since the command was stored
+/// that any worker with a live lease must have received the command.
 fn is_overdue(view: &View, command: Command) -> bool {
     is_active_after(view, command.stamp, 3)
 }

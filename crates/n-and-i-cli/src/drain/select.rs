@@ -5,14 +5,15 @@ use n_and_i::placement::Note;
 
 use crate::escape;
 
-/// A shorter prefix of an id could be a mistyped name.
+/// The fewest digits that select a worker by its id. Anything shorter could be a mistyped name.
 const MIN_ID_DIGITS: usize = 4;
 const MAX_LISTED: usize = 20;
 
-/// Returns the only worker with this name or address, or else with an id that starts like this.
+/// Returns the one worker whose name or address is `wanted`. If there is none, returns the one
+/// worker whose id starts with `wanted`.
 ///
 /// # Errors
-/// A message that lists the candidates.
+/// If no worker matches, or several do. The message lists the candidates.
 pub(super) fn find<'a>(view: &'a View, wanted: &str) -> Result<&'a WorkerView, String> {
     let is_named = |worker: &&WorkerView| {
         worker.name.as_deref() == Some(wanted) || address(worker).as_deref() == Some(wanted)

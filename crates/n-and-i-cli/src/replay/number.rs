@@ -1,6 +1,7 @@
 //! Numbers with a decimal point or comma, and optional thousands separators.
 
-/// Returns the decimal mark that a cell proves its file to use, if any.
+/// Returns the file's decimal mark (point or comma) if this cell reveals it, by being a valid
+/// number with only one of the two.
 pub(super) fn decimal_mark(cell: &str) -> Option<char> {
     cell.find(['.', ','])?;
     match (parse_with(cell, '.'), parse_with(cell, ',')) {

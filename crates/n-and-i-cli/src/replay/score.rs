@@ -1,4 +1,5 @@
-//! Scores each minute of a trace with the plan made from the minutes before it.
+//! Measures how well the planner balances recorded load. Each minute's load is scored against the
+//! plan that was made from the minutes before it.
 
 use std::time::Duration;
 
@@ -8,14 +9,16 @@ use n_and_i_core::placement::planner::{self, Partition, Worker};
 use crate::replay::trace::Trace;
 use crate::simulate::to_f64;
 
-/// Means over the minutes after the warm-up. The ratios leave out minutes without load.
+/// The results of a replay, each averaged over the minutes after the warm-up. The averages of the
+/// ratios leave out minutes without any load.
 #[derive(Default)]
 pub(super) struct Score {
-    /// The busiest worker's load over the mean load.
+    /// The ratio of the busiest worker's load to the mean load, with load balancing.
     pub(super) by_load: Mean,
-    /// The same ratio if no partition moves.
+    /// The same ratio without load balancing, so that no partition ever moves.
     pub(super) by_count: Mean,
-    /// The same ratio for the hottest partition alone, and at least 1.
+    /// A lower bound for that ratio: the hottest partition's load divided by the mean load of a
+    /// worker, or 1 if that is greater.
     pub(super) lower_bound: Mean,
     pub(super) moves_per_hour: Mean,
 }
@@ -64,8 +67,8 @@ impl Score {
     }
 }
 
-/// Returns each key's partition. Seed 0 gives the partitions of a real group, and other seeds salt
-/// the keys.
+/// Returns the partition of each key. With seed 0, keys get the same partitions as in a real group.
+/// Any other seed is added to the keys as a salt.
 fn hash_keys(trace: &Trace, count: u32, seed: u64) -> Result<Vec<usize>, ConfigError> {
     let config =
         Config::new("replay", Duration::from_secs(5))?.with_partitions(count.cast_signed())?;

@@ -1,7 +1,8 @@
 //! The table of all runs.
 //!
-//! Nothing can be printed before the last run, which may still widen a column. There can be
-//! millions of runs, so the table keeps only their text, and only of the columns that vary.
+//! Nothing can be printed until the last run has finished, because any run may widen a column.
+//! There can be millions of runs, so to save memory, the table stores only the text of the cells. A
+//! column whose cells are all equal stores that text just once.
 
 use std::io::{self, BufWriter, Write};
 use std::iter;
@@ -12,7 +13,8 @@ use crate::simulate::Fields;
 
 /// The placeholder for a missing or non-scalar value.
 const NONE: &str = "-";
-/// Ends each stored cell. No command-line argument can contain it, and so no cell does.
+/// Terminates each stored cell. No cell can contain this character, because no command-line
+/// argument can.
 const END: char = '\0';
 
 pub(crate) struct Table {
