@@ -15,7 +15,10 @@ pub enum ShardError {
     },
     /// This worker owns the partition, but the request has waited 30 seconds for the partition's
     /// task to load its state and call `serve`. Nothing ran.
-    #[error("partition {partition} is not loaded after 30 s: its task must load and call `serve`")]
+    #[error(
+        "partition {partition} is still not loaded after 30 s: its task must load the state and \
+         pass it to `Shards::serve`"
+    )]
     NotLoaded {
         /// The key's partition.
         partition: i32,
@@ -47,22 +50,24 @@ pub enum ShardError {
     /// `serve` was called with a partition that belongs to another worker, or that another call is
     /// already serving. The state that was passed to it has been dropped.
     #[error(
-        "partition {partition} is served already or by another worker: its task must call `serve` once, on the \
-         `Shards` of its own worker"
+        "partition {partition} is already being served, or belongs to another worker: its task \
+         must call `serve` only once, on the `Shards` or `KeyedState` of its own worker"
     )]
     NotServable {
         /// The partition.
         partition: i32,
     },
     /// The group has no partitions.
-    #[error("the group shares by pairs, must share by partitions: use `Config::with_partitions`")]
+    #[error(
+        "the group shares by pairs, but `Shards` needs partitions: use `Config::with_partitions`"
+    )]
     Pairs,
     /// `with` was called inside another `with`, and would have deadlocked. Either both calls are on
     /// the same partition, or another thread is nesting calls on these partitions in the opposite
     /// order. The inner closure did not run.
     #[error(
-        "a nested `with` on partition {partition} would deadlock: use one call for the keys that \
-         `Shard::owns`, and separate calls for others"
+        "a nested `Shard::with` on partition {partition} would deadlock: use a single call for \
+         keys of the same partition (see `Shard::owns`), and do not nest calls for other keys"
     )]
     Nested {
         /// The partition of the inner call.
