@@ -2,9 +2,11 @@
 
 use std::pin::Pin;
 
-/// A function that returns this is compiled once, in this crate. An `async fn`, and all of sqlx
-/// that it awaits, would be compiled again in each crate that awaits it.
+/// A boxed future. A function that returns one is compiled once, in this crate. An `async fn` would
+/// be compiled again in each crate that awaits it, along with all the sqlx code that it awaits.
 ///
-/// It is `Unpin` and not `Sync`. So a public function awaits it instead of returning it, and one
-/// whose future is `Sync` cannot use it.
+/// Unlike the future of an `async fn`, this type is always `Unpin` and never `Sync`. To keep that
+/// out of the API, a public function awaits a `BoxFuture` instead of returning it. A public
+/// function whose future is `Sync` cannot use it at all, because its future would no longer be
+/// `Sync`.
 pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

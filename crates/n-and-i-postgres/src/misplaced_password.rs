@@ -1,7 +1,8 @@
-//! Keeps a password out of messages if a wrong separator has made it a part of a name.
+//! Keeps a password out of messages if a typo in the URL has made it part of a name.
 //!
-//! In `postgres://host/db&password=secret`, all that follows the slash is the database's name. Such
-//! a database can exist, so the URL must not be refused.
+//! For example, `postgres://host/db&password=secret` has `&` instead of `?`, so everything after
+//! the slash is the database name. A database with such a name can exist, so we must not reject the
+//! URL.
 
 use std::borrow::Cow;
 use std::error::Error as StdError;
@@ -16,9 +17,10 @@ use sqlx::{ConnectOptions, Error};
 pub(crate) const MISTAKE: &str =
     "a password seems to be misplaced: write user:password@ before the host";
 
-/// Cuts a text short after `password=`, or after another driver's name for that parameter.
+/// Replaces everything after `password=` with `...`. Also recognizes other drivers' names for that
+/// parameter, such as `pwd`.
 ///
-/// It is public for the command line, and no stable interface.
+/// This is public only so that the command line can use it. It is not part of the stable API.
 pub fn hide_password(text: &str) -> String {
     before_password(text).map_or_else(|| text.to_owned(), |shown| format!("{shown}=..."))
 }
@@ -28,7 +30,8 @@ pub(crate) fn is_in(text: &str) -> bool {
     before_password(&percent_decode_str(text).decode_utf8_lossy()).is_some()
 }
 
-/// Returns the text up to the `=` after which a password starts, if it has one.
+/// Returns the text before the `=` of `password=` or a similar parameter, or `None` if the text has
+/// no such parameter.
 fn before_password(text: &str) -> Option<&str> {
     text.match_indices('=').map(|(index, _)| &text[..index]).find(|before| {
         let name = before.trim_end().to_ascii_lowercase();
@@ -36,12 +39,14 @@ fn before_password(text: &str) -> Option<&str> {
     })
 }
 
-/// Returns whether the host, the port and the database may all be parts of a password.
+/// Returns whether a misplaced password may have ended up in the host, the port or the database
+/// name.
 ///
-/// The credentials count too, because `host:5432;password=a@b/c` names the host `b`.
+/// This checks the user name and the password too, because a misplaced password that contains `@`
+/// starts there. For example, `host:5432;password=a@b/c` parses as the user `host` on the host `b`.
 pub(crate) fn may_be_in_address(options: &PgConnectOptions) -> bool {
-    // sqlx reveals the password only in a URL. It panics if the user or the host is invalid there,
-    // so replace both.
+    // The only way to read the password from sqlx's options is to convert them to a URL. That
+    // conversion panics if the user or the host is not valid in a URL, so replace both first.
     let url = options.clone().username("user").socket("/").to_url_lossy();
     let socket = options.get_socket().and_then(|path| path.to_str());
     let parts = [Some(options.get_username()), url.password(), Some(options.get_host()), socket];
@@ -64,7 +69,8 @@ pub(crate) fn hide_in_reply(error: Error) -> Error {
     Error::Database(Box::new(Redacted { message, reply }))
 }
 
-/// A server's error with another message. Downcasting still yields the original.
+/// A database error whose message is replaced by one without the password. Downcasting still yields
+/// the original error.
 #[derive(thiserror::Error)]
 #[error("{message}")]
 struct Redacted {

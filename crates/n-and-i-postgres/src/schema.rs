@@ -1,14 +1,17 @@
 //! Installs the schema and upgrades it in place.
 //!
-//! To ship a change, raise both [`REVISION`] and `schema_revision` in `lease_1`, which is in
-//! `schema/functions/main.sql`. That revision covers all files. The SQL must stay idempotent, keep
-//! serving older workers, and never wait long for a table lock, because renewals queue behind it.
+//! To ship a change to any of the SQL files, raise both [`REVISION`] and the constant
+//! `schema_revision` in the function `lease_1`, which is in `schema/functions/main.sql`.
+//!
+//! The SQL must stay idempotent, and must keep working for older workers. It must never wait long
+//! for a table lock, because renewals would queue behind it.
 
 use sqlx::{AssertSqlSafe, PgConnection, Row};
 
 use crate::transaction::{LOCAL_COMMIT, READ_COMMITTED};
 
-/// Everything but the tables. A macro, because `concat!` takes no constants.
+/// All of the schema's SQL except the tables. This is a macro because `concat!` does not accept
+/// constants.
 macro_rules! routines {
     () => {
         concat!(
@@ -34,9 +37,11 @@ pub(crate) const SQL: &str = concat!(include_str!("schema/tables.sql"), routines
 /// The revision of the functions.
 pub(crate) const REVISION: i32 = 8;
 
-/// Selects the installed revision: 0 without functions, 1 for functions without a number. The
-/// number is part of the function's source, so it stays true when someone runs an older release's
-/// SQL.
+/// Selects the installed revision. The result is 0 if the functions are missing, and 1 if they have
+/// no revision number.
+///
+/// The number is read from the source code of `lease_1`. It therefore stays correct even if someone
+/// replaces the functions by running an older release's SQL.
 const INSTALLED: &str = "SELECT coalesce(max(coalesce(
         substring(prosrc FROM 'schema_revision CONSTANT int := ([0-9]+)')::int, 1)), 0)
     FROM pg_proc WHERE pronamespace = to_regnamespace('n_and_i') AND proname = 'lease_1'";
@@ -61,8 +66,9 @@ pub(crate) async fn upgrade(connection: &mut PgConnection) -> sqlx::Result<()> {
     run_up_to(connection, REVISION - 1, routines!()).await
 }
 
-/// Runs `sql` in one transaction unless the installed revision is above `revision`. Checks under
-/// the lock, because workers of several releases may start at once.
+/// Runs `sql` in one transaction, unless the installed revision is above `revision`. The revision
+/// is checked while holding the advisory lock, because workers of several releases may start at
+/// once.
 async fn run_up_to(connection: &mut PgConnection, revision: i32, sql: &str) -> sqlx::Result<()> {
     let statements = format!(
         "{READ_COMMITTED}{LOCAL_COMMIT}SET LOCAL lock_timeout = '5s'; SELECT pg_advisory_xact_lock({LOCK});

@@ -10,7 +10,8 @@ use sqlx::Error;
 /// The longest that a handshake, the schema setup or a statement may take.
 pub(crate) const STEP: Duration = Duration::from_secs(10);
 
-/// Runs `step` for at most `limit`. The error names the `awaited` result.
+/// Runs `step` for at most `limit`. `awaited` says what we are waiting for, and appears in the
+/// error, as in "no reply within 10s".
 pub(crate) async fn within<T>(
     limit: Duration,
     awaited: &str,

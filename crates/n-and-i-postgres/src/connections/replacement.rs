@@ -1,8 +1,8 @@
-//! Opens the successor of a connection that has reached the pool's `max_lifetime`.
+//! Opens a new connection to replace one that has reached the pool's `max_lifetime`.
 //!
-//! The old connection serves until its successor works, because credentials may have expired or the
-//! server may be full. The registry has no runtime for a background task, so each request drives
-//! the handshake for a short time.
+//! The old connection stays in use until the new one works, because connecting can fail: the
+//! credentials may have expired, or the server may be full. The registry has no runtime on which to
+//! spawn a background task, so each request polls the handshake for a short time.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use sqlx::PgConnection;
 
 use crate::timeout::{STEP, within};
 
-/// The bounds of the time between attempts, which is otherwise the connection's lifetime.
+/// The time between two attempts is the pool's `max_lifetime`, clamped to these bounds.
 const MIN_RETRY: Duration = Duration::from_secs(1);
 const MAX_RETRY: Duration = Duration::from_mins(1);
 

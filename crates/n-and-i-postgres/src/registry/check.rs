@@ -13,7 +13,8 @@ impl PostgresRegistry {
     /// creates nothing.
     ///
     /// # Errors
-    /// As for `connect`. If something is missing, it is [`ConnectError::Refused`].
+    /// As for `connect`. A missing schema, table or function is reported as
+    /// [`ConnectError::Refused`].
     pub async fn check(connection: &mut PgConnection) -> Result<(), ConnectError> {
         let check = async {
             inspect(connection).await?;

@@ -13,18 +13,21 @@ use crate::transaction::dry_run;
 impl PostgresRegistry {
     /// Checks that the database can store this group's name, prefix and interval. Changes nothing.
     ///
-    /// Call this at startup to fail fast. Otherwise the worker logs the same error and retries.
-    /// Only a name that is longer than 2,600 bytes or not ASCII costs a round trip.
+    /// Call this at startup to fail fast. Without this check, a worker whose group exceeds a limit
+    /// logs the same error and keeps retrying.
+    ///
+    /// The check only queries the database if the name and prefix together are longer than 2,600
+    /// bytes, or if a field below is not ASCII.
     ///
     /// | field | limit |
     /// |---|---|
     /// | name and prefix | 2,600 bytes together, without NUL. A longer name works only if PostgreSQL can compress it to fit an index entry |
     /// | name, prefix and worker name | characters of the database's encoding |
-    /// | interval | 2,147,483,647 ms, about 24.8 days; 1 ms less for a group that moves away |
+    /// | interval | 2,147,483,647 ms, about 24.8 days; 1 ms less for a group that you migrate away from with `moved_from` |
     ///
     /// # Errors
-    /// [`RegistrationError::Configuration`] names the field, its value and the limit. Other
-    /// variants are transient.
+    /// [`RegistrationError::Configuration`] if a limit is exceeded. Its message names the field,
+    /// its value and the limit. The other variants are transient errors.
     pub async fn check_group(&self, group: &Group) -> Result<(), RegistrationError> {
         limits::check(group)?;
         let request = Request::new(WorkerId::from_u128(0), Says::StandsBy);

@@ -1,22 +1,26 @@
-//! Tells the answers that reveal data loss from those that repeat a known era.
+//! Detects data loss, by distinguishing an answer that announces a new era from one that repeats an
+//! era that we have already seen.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
 use n_and_i::partitions::{Answer, Era, Request};
 
-/// How many eras are remembered. A forgotten one costs only a needless check of the schema.
+/// How many eras are remembered. Forgetting one is harmless: it only causes an unnecessary check of
+/// the schema.
 const CAPACITY: usize = 64;
 
-/// The eras that the server has lately announced, to any group of this registry.
+/// The eras that the server has recently announced to any group that uses this registry.
 ///
-/// The request alone does not tell whether an announced era is new. After a long outage, a worker
-/// names no era, whether or not the server still has its data.
+/// Comparing an announced era with the one in the request is not enough to tell whether it is new.
+/// After a long outage, a worker's request contains no era, whether or not the server still has its
+/// data.
 #[derive(Default)]
 pub(super) struct SeenEras(Mutex<VecDeque<Era>>);
 
 impl SeenEras {
-    /// Returns whether this answer is the first to announce an era that replaces the worker's.
+    /// Returns whether this answer is the first sign of data loss. That is the case if it announces
+    /// an era that we have not seen, to a worker that already had an era or has renewed before.
     pub(super) fn reveals_data_loss(&self, request: &Request, answer: &Answer) -> bool {
         let Answer::NewEra { era, .. } = answer else { return false };
         let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);

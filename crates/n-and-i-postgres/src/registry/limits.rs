@@ -6,14 +6,15 @@ use sqlx::Error;
 /// The schema stores the interval as an `int`.
 const MAX_INTERVAL_MILLIS: u128 = i32::MAX as u128;
 
-/// The bytes of prefix and name that always fit a B-tree index entry, which holds 2,704. The server
-/// compresses entries, so only the server can reject a longer name.
+/// The combined length of prefix and name that always fits into a B-tree index entry, which holds
+/// 2,704 bytes. A longer name may still fit, because the server compresses entries, so we leave it
+/// to the server to reject one.
 const NAME_BYTES: usize = 2600;
 
 const PROGRAM_LIMIT_EXCEEDED: &str = "54000";
 const UNTRANSLATABLE_CHARACTER: &str = "22P05";
 
-/// Rejects a group that no database can store.
+/// Rejects a group that PostgreSQL can never store, whatever the database's settings.
 pub(crate) fn check(group: &Group) -> Result<(), RegistrationError> {
     for (field, text) in [("name", group.name()), ("prefix", group.prefix())] {
         if text.contains('\0') {

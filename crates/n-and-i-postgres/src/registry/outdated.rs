@@ -1,22 +1,28 @@
-//! Lets a slow survivor take over on functions up to revision 7, which its user may not replace.
+//! A workaround for SQL functions of revision 7 or older, which stay in use if the database user is
+//! not allowed to upgrade them.
 //!
-//! Those functions take half an interval without a request for an outage, and suspend evictions. A
-//! lone worker on a slow link would cause that with every request, and never evict a crashed one.
+//! If a group gets no request for half an interval, those functions assume that there was an
+//! outage, and suspend evictions. Suppose that a worker crashes, and the only one left is on a slow
+//! link. Each of its requests would then look like the end of an outage, so the crashed worker
+//! would never be evicted, and its partitions would never be taken over.
 
 use n_and_i::Group;
 
 use super::request::{literal, stored_name};
 use crate::transaction::LOCK_TIMEOUT;
 
-/// Returns statements that hide a silence of up to one interval from the renewal that follows them.
+/// Returns SQL to run before a renewal, so that the old functions do not mistake a gap of up to one
+/// interval between requests for an outage. It sets the time of the group's last request to now.
 ///
-/// They change no row while requests come at the usual rate. Nor do they change a row that has a
-/// newer twin after a restore, because the functions tell the live row by its time.
+/// The SQL changes nothing while requests arrive at the usual rate. After a restore, a group can
+/// have two rows, and the functions recognize the live one by its later time. So the SQL never
+/// updates a row if the group has a newer one.
 pub(super) fn hide_short_silence(group: &Group) -> String {
     const NOW: &str = "(date_part('epoch', statement_timestamp()) * 1000000)::bigint";
     let name = literal(stored_name(group));
     let longest = group.interval().as_micros();
-    // Less than half an interval, because the function reads the clock a little later.
+    // Start below half an interval, because the SQL function reads the clock a little later than
+    // this statement, and so sees a longer gap.
     let shortest = longest * 3 / 8;
     format!(
         "{LOCK_TIMEOUT}UPDATE n_and_i.groups_1 AS mine SET asked = {NOW}

@@ -15,7 +15,7 @@ pub(crate) async fn probe(connection: &mut PgConnection) -> sqlx::Result<()> {
 /// Rejects a new connection that leads to a replica, or whose user lacks privileges.
 pub(crate) async fn verify(mut connection: PgConnection) -> sqlx::Result<PgConnection> {
     match probe(&mut connection).await {
-        // The next request recreates a missing schema.
+        // A missing schema is no reason to reject the connection: the next request recreates it.
         Err(error) if !is_missing(&error) => Err(error),
         _ => Ok(connection),
     }

@@ -11,12 +11,13 @@ pub(crate) enum Format {
     /// The reply that every revision of the schema gives. The request omits `planned`, `is_drained`
     /// and `overdue`.
     Basic,
-    /// A renewal also has the view's version and the number of the caller's note.
+    /// Like `Basic`, but the reply to a renewal also includes the version of the view and the
+    /// number of the caller's note.
     Annotated,
 }
 
 /// Returns the SQL for one request. It runs as a single transaction, even behind a pooler. The
-/// group must be within the limits.
+/// group must have passed `limits::check`.
 pub(crate) fn statement(group: &Group, request: &Request, format: Format) -> String {
     let tag = literal(stored_name(group));
     let length = group.interval().as_millis();
@@ -103,7 +104,8 @@ pub(crate) fn partitions(bits: &str) -> Option<PartitionSet> {
     Some(found.into_iter().collect())
 }
 
-/// Parses a reply. It has the shared text format, except that the partitions are a bitmap.
+/// Parses a reply. It is in the text format that [`wire::parse_answer`] reads, except that the
+/// partitions are encoded as a bitmap.
 pub(crate) fn parse(answer: &str) -> Result<Answer, RegistrationError> {
     let mut words: Vec<_> = answer.split(' ').collect();
     let list;

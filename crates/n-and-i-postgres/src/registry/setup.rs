@@ -8,7 +8,7 @@ use crate::error::{self, ConnectError};
 use crate::schema;
 use crate::transaction::LOCAL_COMMIT;
 
-/// What requests must know about a database.
+/// What the setup has learnt about the database. It determines the SQL of later requests.
 pub(super) struct Prepared {
     pub(super) is_strict: bool,
     pub(super) is_outdated: bool,
@@ -28,15 +28,17 @@ pub(super) async fn run(connection: &mut PgConnection) -> Result<Prepared, Conne
     Ok(Prepared { is_strict, is_outdated: !is_current })
 }
 
-/// Recreates a schema that was dropped under running workers, unless another version has replaced
-/// it.
+/// Recreates a schema that was dropped while workers were running. Fails if an incompatible version
+/// of this crate has created its own tables in the meantime.
 pub(super) async fn repair(connection: &mut PgConnection) -> Result<(), ConnectError> {
     inspect(connection).await?;
     schema::create(connection).await.map_err(ConnectError::not_created)
 }
 
-/// Returns whether the default isolation level is strict. Refuses a database with the tables of
-/// another version, whose workers would not see ours.
+/// Returns whether the default isolation level differs from `READ COMMITTED`.
+///
+/// Fails if the database has the tables of an incompatible version of this crate, because the
+/// workers of that version and ours would not see each other.
 pub(super) async fn inspect(connection: &mut PgConnection) -> Result<bool, ConnectError> {
     const QUERY: &str =
         "SELECT current_setting('default_transaction_isolation') <> 'read committed',

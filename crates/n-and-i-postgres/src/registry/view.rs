@@ -19,8 +19,8 @@ const PLAN_BODY: &str = "encode(convert_to(mine.plan_body, 'UTF8'), 'hex')";
 const NOTE: &str = "concat(own.note_number, ' ', encode(own.note, 'hex'), ' ', own.command), \
     own.part_stamp, encode(convert_to(own.part, 'UTF8'), 'hex')";
 
-/// Returns the SQL for a request, or `None` for an unknown kind. It selects null or no row if the
-/// group does not exist.
+/// Returns the SQL for a request, or `None` if this crate does not know that kind of request. If
+/// the group does not exist, the SQL selects null or no row.
 pub(crate) fn statement(group: &Group, request: &ViewRequest) -> Option<String> {
     let name = literal(stored_name(group));
     Some(match request {
@@ -65,8 +65,8 @@ fn bigint(stamp: u64) -> i64 {
     i64::try_from(stamp).unwrap_or(-1)
 }
 
-/// Returns the SQL that reads the view. The basic format has no notes, and its version changes with
-/// every answer.
+/// Returns the SQL that reads the view. In the basic format, the view has no notes, and its version
+/// changes each time the server answers a worker.
 pub(crate) fn read(group: &Group, format: Format) -> String {
     let (version, plan, note) = match format {
         Format::Basic => ("mine.era || '/' || mine.answers", "NULL".into(), "NULL"),
@@ -84,14 +84,16 @@ pub(crate) fn read(group: &Group, format: Format) -> String {
     )
 }
 
-/// Returns the SQL that reads the number of workers, and then the view with only the `named`
-/// workers and those with a greater fencing token than `token`.
+/// Returns the SQL that reads the total number of workers, followed by a partial view. That view
+/// contains only the `named` workers, and those whose fencing token is greater than `token`.
 fn read_changes(name: &str, token: i64, named: &[WorkerId]) -> String {
     let named: Vec<_> = named.iter().map(WorkerId::to_string).collect();
     let named = named.join(",");
-    // One more than a reply may have, to show that there are too many.
+    // Select one worker more than a reply may contain, so that `parse` can tell when there are too
+    // many.
     let limit = ViewRequest::MAX_CHANGED + 1;
-    // Each half has its own index. With `OR`, the planner may scan the whole group instead.
+    // Use `UNION ALL`, so that each of the two conditions can use its own index. With `OR`, the
+    // planner may scan the whole group instead.
     let all = format!("SELECT * FROM n_and_i.workers_1 WHERE group_name = {name}");
     let workers = format!(
         "({all} AND token > {token} UNION ALL \
@@ -127,8 +129,8 @@ pub(crate) fn parse(request: &ViewRequest, reply: &str) -> sqlx::Result<ViewRepl
     }
 }
 
-/// Parses the result of [`read`]. Where restored rows contradict each other, the latest request
-/// wins.
+/// Parses the result of [`read`]. After a restore, several rows can list the same worker or the
+/// same partition. The row with the most recent request then wins.
 pub(crate) fn parse_view(reply: &str) -> sqlx::Result<View> {
     let (header, lines) = reply.split_once('\n').unwrap_or((reply, ""));
     let mut view = parse_group(&mut header.split(' ')).ok_or_else(|| malformed(header))?;
@@ -156,7 +158,8 @@ type Words<'a> = Split<'a, char>;
 fn parse_group(words: &mut Words<'_>) -> Option<View> {
     let version = words.next()?;
     let mut view = View::new(ViewVersion::of(version), terms(words)?, time(words)?);
-    // Readers divide by the interval, and allocate an entry for each partition, which is a `u16`.
+    // Reject terms that would harm the code that reads the view. It divides by the interval, and
+    // allocates an entry for each partition. Partition numbers must fit into a `u16`.
     if view.terms.interval_millis == 0 || view.terms.partitions > 1 << u16::BITS {
         return None;
     }
@@ -176,7 +179,8 @@ fn parse_group(words: &mut Words<'_>) -> Option<View> {
     Some(view)
 }
 
-/// Fills in the group's second line. Missing or damaged values count as none.
+/// Parses the second line of the reply, which has the era, the command stamp and the plan, into
+/// `view`. A missing or damaged value is treated as absent.
 fn parse_plan(view: &mut View, words: &mut Words<'_>) {
     view.era = number(words).unwrap_or(view.era);
     view.command_stamp = number(words).unwrap_or(0);
@@ -184,7 +188,8 @@ fn parse_plan(view: &mut View, words: &mut Words<'_>) {
     view.plan_body = text(words).unwrap_or_default();
 }
 
-/// Returns a worker and its slot. A damaged note counts as none.
+/// Parses a worker's line, and returns its slot and the worker. A damaged note is treated as
+/// absent.
 fn parse_worker(view: &View, words: &mut Words<'_>) -> Option<(u32, WorkerView)> {
     let slot = number(words)?;
     let mut worker = wire::parse_worker(words)?;

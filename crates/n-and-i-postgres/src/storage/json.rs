@@ -3,8 +3,11 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Serializes a value, and checks that a load could read it. For example, serde writes NaN as
-/// `null`, which is no float. Storing that would make the key unusable after its next move.
+/// Serializes a value, and checks that the JSON can be deserialized again.
+///
+/// That is not always so. For example, serde writes NaN as `null`, which it cannot read back as a
+/// float. If we stored that, the key could not be loaded once its partition moves to another
+/// worker.
 pub(super) fn encode<V: Serialize + DeserializeOwned>(value: &V) -> Result<String, String> {
     let json = serde_json::to_string(value).map_err(|error| error.to_string())?;
     decode::<V>(&json)?;
@@ -14,8 +17,9 @@ pub(super) fn encode<V: Serialize + DeserializeOwned>(value: &V) -> Result<Strin
 pub(super) fn decode<V: DeserializeOwned>(json: &str) -> Result<V, String> {
     serde_json::from_str(json).map_err(|error| {
         let message = error.to_string();
-        // Syntax errors have fixed texts, and the name of a missing field comes from the type. Any
-        // other message may quote what it has found.
+        // These messages cannot leak a value: syntax errors have fixed texts, and the name of a
+        // missing field comes from the Rust type. Any other message may quote the JSON, so we
+        // replace it.
         if !error.is_data() || message.starts_with("missing field `") {
             return message;
         }

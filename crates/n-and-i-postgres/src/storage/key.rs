@@ -33,8 +33,8 @@ pub trait PostgresKey {
     /// The type of the column `key`, as PostgreSQL prints it.
     const SQL_TYPE: &'static str;
 
-    /// Returns the key in that type's text format, without quotes. Different keys must give
-    /// different values of that type.
+    /// Returns the key in PostgreSQL's text format for [`SQL_TYPE`](Self::SQL_TYPE), without
+    /// quotes. Different keys must map to different values of that SQL type.
     fn to_text(&self) -> String;
 }
 

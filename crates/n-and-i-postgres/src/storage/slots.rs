@@ -1,9 +1,12 @@
-//! Bounds the saves of one storage that the server is still working on.
+//! Limits how many saves of one storage can be in progress on the server.
 //!
-//! A commit that waits for a synchronous standby ignores its timeout and its closed socket. So each
-//! save that we give up would leave a session behind, until the server is full. The client cannot
-//! count those sessions, least of all behind a pooler. Instead, each save holds a *slot* until its
-//! commit has ended: one of a few advisory locks that belong to its storage.
+//! A commit that is waiting for a synchronous standby ignores its timeout, and keeps waiting even
+//! if the client closes the socket. Each save that we give up on would therefore leave a session
+//! behind, until the server runs out of connections. The client cannot count those sessions,
+//! especially behind a pooler.
+//!
+//! So the server enforces the limit. Each storage has a few advisory locks, called *slots*, and a
+//! save must hold one of them until its commit has ended.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -12,16 +15,18 @@ use sqlx::Error;
 use super::CONCURRENCY;
 use crate::error::{routine, text};
 
-/// Each running save may have a predecessor that was given up.
+/// Leaves room for each running save, and for one abandoned save beside each.
 const SLOTS: u32 = 2 * CONCURRENCY;
 
 pub(super) const ALL_TAKEN: &str =
     "earlier saves are still waiting on the server: is a synchronous standby down?";
 
-/// Chooses the slots of a new storage. Returns a statement that takes one, and selects no row.
+/// Chooses random lock ids as the slots of a new storage. Returns a statement that takes a free
+/// slot, and selects no row.
 ///
-/// Without a free slot, the statement must fail, because even a save of no rows can make a trigger
-/// write. Plain SQL has no `RAISE`, so it casts the message to a boolean.
+/// If no slot is free, the statement must raise an error. It is not enough to save no rows in that
+/// case, because even such a save can make a trigger write. Plain SQL has no `RAISE`, so the
+/// statement fails by casting the error message to a boolean.
 pub(super) fn statement() -> String {
     let random = RandomState::new();
     let attempt = |slot| {

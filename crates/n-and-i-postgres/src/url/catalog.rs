@@ -1,4 +1,5 @@
-//! Every connection parameter of libpq up to version 18, with its variable and its treatment.
+//! Lists every connection parameter of libpq up to version 18, with its environment variable and
+//! how this crate treats it.
 
 use Treatment::{Honoured, Ignored, Limited};
 
@@ -12,10 +13,11 @@ pub(super) struct Parameter {
 pub(super) enum Treatment {
     /// Another module applies the parameter, and checks its value.
     Honoured,
-    /// The parameter demands no security.
+    /// The parameter has no effect, which is safe because it does not ask for security.
     Ignored,
-    /// sqlx lacks the parameter. The `accepted` values demand nothing, or what holds anyway. All
-    /// others are refused with the text `problem`.
+    /// sqlx does not support the parameter. The values in `accepted` are allowed, because they ask
+    /// for nothing, or only for what sqlx does anyway. Any other value is an error, with `problem`
+    /// as its text.
     Limited { scope: Scope, accepted: &'static [&'static str], problem: &'static str },
 }
 
@@ -188,7 +190,8 @@ pub(super) fn find(name: &str) -> Option<&'static Parameter> {
     PARAMETERS.iter().find(|parameter| parameter.name == name)
 }
 
-/// Whether a name sounds as if it asks for security. Covers other drivers' names and most typos.
+/// Whether a parameter's name suggests that it is a security setting. This catches the names that
+/// other drivers use, and most typos.
 pub(super) fn suggests_security(name: &str) -> bool {
     const PARTS: [&str; 12] = [
         "ssl", "tls", "gss", "krb", "auth", "scram", "cert", "crypt", "secur", "require",

@@ -7,8 +7,9 @@ use super::catalog;
 use super::error::{SettingOrigin, UrlError};
 use super::settings::{Setting, Settings};
 
-/// libpq has its directory compiled in. These are the ones of Debian, of PostgreSQL's own RPMs, of
-/// Alpine, of Fedora, and of a build from source.
+/// The directories to search for the system-wide service file. libpq's directory is fixed at
+/// compile time, so we try those of Debian, PostgreSQL's own RPMs, Alpine, Fedora, and a build from
+/// source.
 const SYSTEM_DIRECTORIES: [&str; 5] = [
     "/etc/postgresql-common",
     "/etc/sysconfig/pgsql",

@@ -1,5 +1,5 @@
-//! Keeps other local processes out of the tunnel, where they would log in with our client
-//! certificate.
+//! Keeps other local processes from using the tunnel, through which they could log in with our
+//! client certificate.
 
 use std::io;
 use std::time::Duration;
@@ -14,7 +14,8 @@ const HEADER: u32 = 4;
 /// The longest startup message that PostgreSQL accepts, without its header.
 const MAX_BODY: u32 = 10_000;
 
-/// Admits a client whose startup message has a random secret in place of the database's name.
+/// Authenticates the clients of the tunnel. We give sqlx a random secret as the database name, and
+/// admit only a client whose startup message contains that secret.
 pub(super) struct Entrance {
     secret: String,
     database: String,
