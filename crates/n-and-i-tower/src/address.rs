@@ -1,4 +1,4 @@
-//! Turns a published address into the URI of a forwarded request.
+//! Builds the URI of a forwarded request from the address that the owner has published.
 
 use http::Uri;
 use http::uri::{PathAndQuery, Scheme};
@@ -9,7 +9,8 @@ const FORMS: &str = "like `10.0.0.7:8080` or `https://rooms-0.rooms:8443`";
 const PLAIN: &str =
     "plain HTTP, unless the layer has a client for it: see `ForwardLayer::with_client`";
 
-/// Returns the URI with the path and query of `original` at `address`.
+/// Returns a URI that points to `address`, and has the path and query of `original`. If `is_plain`
+/// is set, the client only speaks plain HTTP, so any other scheme is an error.
 pub(crate) fn uri_at(address: &str, original: &Uri, is_plain: bool) -> Result<Uri, ForwardError> {
     let bad = |expected| ForwardError::BadAddress { address: address.to_owned(), expected };
     let mut parts = address.parse().ok().filter(is_origin).ok_or_else(|| bad(FORMS))?.into_parts();

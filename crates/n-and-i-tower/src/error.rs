@@ -1,4 +1,4 @@
-//! The responses that the layer makes itself.
+//! The layer's errors, and the responses that report them.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -11,83 +11,112 @@ use n_and_i::LookupError;
 
 use crate::body::Body;
 
-/// Why the layer gave a request up. The response has its [status](ForwardError::status) and its
-/// text, and carries the error as an extension, so that an outer layer can log or replace it.
+/// The reason why the layer gave up on a request.
 ///
-/// A gRPC call gets a `grpc-status` instead: `UNAVAILABLE` if it did not run, `DEADLINE_EXCEEDED`
-/// for [`TimedOut`](Self::TimedOut), `UNKNOWN` for [`Broken`](Self::Broken), `INTERNAL` for
-/// [`RequestBody`](Self::RequestBody), and `INVALID_ARGUMENT` for a negative id. A caller
-/// cannot conclude from `UNAVAILABLE` alone that its call did not run. Its gRPC library reports
-/// that code too, when the connection to the replica breaks.
+/// The layer responds with the error's [status](ForwardError::status), and with its message as the
+/// body. It also puts the error into the response's extensions, so that an outer layer can log the
+/// error or replace the response.
+///
+/// # gRPC
+///
+/// A gRPC call gets a `grpc-status` instead of the HTTP status:
+///
+/// | error | `grpc-status` |
+/// |---|---|
+/// | [`TimedOut`](Self::TimedOut) | `DEADLINE_EXCEEDED` |
+/// | [`Broken`](Self::Broken) | `UNKNOWN` |
+/// | [`RequestBody`](Self::RequestBody) | `INTERNAL` |
+/// | [`Lookup`](Self::Lookup), if the key is a negative id | `INVALID_ARGUMENT` |
+/// | any other, all of which mean that the call did not run | `UNAVAILABLE` |
+///
+/// A caller cannot conclude from `UNAVAILABLE` alone that its call did not run. The caller's own
+/// gRPC library also reports that code if its connection to the replica breaks.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ForwardError {
-    /// No owner took the request before the deadline. It did not run. 503.
+    /// No owner accepted the request before the deadline. The request did not run, and the status
+    /// is 503.
     #[error("no owner took the request within {timeout:?}: {last}")]
     NoOwner {
-        /// The layer's timeout.
+        /// The timeout that expired: the layer's, or the `grpc-timeout` of a gRPC call.
         timeout: Duration,
         /// Why the last attempt failed.
         #[source]
         last: Miss,
     },
-    /// The request was refused, and its body was too large to replay. It did not run. 503.
+    /// The request was refused, and could not be retried because its body exceeded the [replay
+    /// limit](crate::ForwardLayer::with_replay_limit). The request did not run, and the status
+    /// is 503.
     #[error("the request was refused, and its body is over the {limit} bytes kept for a retry")]
     NotReplayable {
-        /// The layer's replay limit.
+        /// The layer's replay limit, in bytes.
         limit: usize,
     },
-    /// The handler or the owner did not answer before the deadline. The request may have run. 504.
+    /// The local handler or the owner did not respond before the deadline. The request may have
+    /// run, and the status is 504.
     #[error("no response within {timeout:?}: the request may have run")]
     TimedOut {
-        /// The layer's timeout.
+        /// The timeout that expired: the layer's, or the `grpc-timeout` of a gRPC call.
         timeout: Duration,
     },
-    /// The connection to the owner broke before the response. The request may have run. 502.
+    /// The connection to the owner broke before the response arrived. The request may have run, and
+    /// the status is 502.
     #[error("the connection to the owner broke: the request may have run")]
     Broken(#[source] Arc<dyn Error + Send + Sync>),
-    /// The caller's own request body failed or ended early. A handler may have read its start. 400.
+    /// The request body could not be read from the caller, or ended early. A handler may have read
+    /// the first part of it. The status is 400.
     #[error("cannot read the request's body")]
     RequestBody,
-    /// The owner has published an address that the layer cannot use. The request did not run. 500.
+    /// The owner has published an address that the layer cannot use. The request did not run, and
+    /// the status is 500.
     #[error("the owner's address is {address:?}, must be {expected}")]
     BadAddress {
         /// The published address.
         address: String,
-        /// What would be right.
+        /// A description of the addresses that the layer accepts.
         expected: &'static str,
     },
-    /// The lookup can never succeed. The request did not run. 400 for a negative id, 503 if the
-    /// worker has stopped, and 500 if the group or its registry has no lookups.
+    /// Looking up the key's owner failed with an error that a retry cannot fix. The request did not
+    /// run.
+    ///
+    /// The status is 400 if the key is a negative id, 503 if the worker has stopped, and 500 if the
+    /// group or its registry does not support owner lookups.
     #[error(transparent)]
     Lookup(LookupError),
-    /// The request would have to wait for an owner, but too many already do. It did not run. 503.
+    /// The request would have to wait for an owner, but too many requests are already waiting. The
+    /// request did not run, and the status is 503.
     #[error("the owner is not available, and {limit} requests are already waiting")]
     TooManyWaiting {
         /// The layer's [waiting limit](crate::ForwardLayer::with_waiting_limit).
         limit: usize,
     },
-    /// This worker was told to stop, and no other is left to take its partitions. The request did
-    /// not run. 503.
+    /// This worker is shutting down, and no other worker is left to take over its partitions. The
+    /// request did not run, and the status is 503.
     #[error("the last replica is shutting down")]
     NoSuccessor,
-    /// The caller did not send its small body before the deadline. The request did not run. 408.
+    /// The caller did not finish sending the request body before the deadline. This only applies to
+    /// small bodies, which the layer [reads before it routes the
+    /// request](crate::ForwardLayer::new). The request did not run, and the status is 408.
     #[error("the request's body did not arrive within {timeout:?}")]
     SlowRequestBody {
-        /// The layer's timeout.
+        /// The timeout that expired: the layer's, or the `grpc-timeout` of a gRPC call.
         timeout: Duration,
     },
 }
 
-/// Why an attempt reached no owner. The request did not run, so the layer retries it until the
-/// deadline.
+/// The reason why one attempt to deliver a request to its owner failed.
+///
+/// The attempt did not run the request, so the layer retries until the deadline.
+/// [`ForwardError::NoOwner`] holds the reason for the last attempt.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Miss {
-    /// The partition is between two owners.
+    /// The key's partition currently has no owner, for example because it is moving between
+    /// workers.
     #[error("the partition has no owner")]
     Unassigned,
-    /// The partition's task or the registry has not answered yet.
+    /// The partition's state is still being loaded, or the registry has not yet said who the owner
+    /// is.
     #[error(
         "the partition's state or its owner is still being loaded, or its task never calls `serve`"
     )]
@@ -98,22 +127,23 @@ pub enum Miss {
     /// The connection to the owner could not be established.
     #[error("cannot connect to the owner")]
     Unreachable(#[source] Arc<dyn Error + Send + Sync>),
-    /// The receiver does not own the key.
+    /// The replica that received the forwarded request does not own the key.
     #[error("the replica at the owner's address does not own the key")]
     Misdirected,
-    /// The registry failed or was slow.
+    /// Reading the owners from the registry failed or timed out.
     #[error("cannot read the owners from the registry")]
     Lookup(#[source] LookupError),
-    /// The receiver is not the worker that the request was meant for, as when a crashed owner's
-    /// address has been reused.
+    /// The forwarded request reached a different worker than the one that it was meant for. This
+    /// happens if another process has taken over the address of a crashed owner.
     #[error("another worker answers at the owner's address")]
     OtherWorker,
     /// The owner's server refused the request with GOAWAY or `REFUSED_STREAM`, or closed the
     /// connection before the request was written.
     #[error("the owner's server did not accept the request")]
     Unprocessed(#[source] Arc<dyn Error + Send + Sync>),
-    /// The owner has the partition, but has not called
-    /// [`KeyedState::serve`](n_and_i::KeyedState::serve) on the state that its layer was given.
+    /// The owner holds the partition, but has not called
+    /// [`KeyedState::serve`](n_and_i::KeyedState::serve) on the `KeyedState` that was passed to its
+    /// layer.
     #[error(
         "the owner does not serve its state: the task of `run_each` must call `KeyedState::serve` \
          on the state that the layer was given"
@@ -122,7 +152,8 @@ pub enum Miss {
 }
 
 impl ForwardError {
-    /// Returns the response's status. 502 and 504 mean that the request may have run.
+    /// Returns the HTTP status of the response for this error. 502 and 504 mean that the request
+    /// may have run.
     pub fn status(&self) -> StatusCode {
         match self {
             Self::RequestBody | Self::Lookup(LookupError::NoPartition { .. }) => {

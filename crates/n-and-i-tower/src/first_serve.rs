@@ -1,9 +1,11 @@
-//! Notices a `KeyedState` whose `serve` is never called, so that the layer's error can say so.
+//! Detects that the user never calls `KeyedState::serve`, so that the layer's error can say so.
 //!
-//! A request for an owned partition normally waits inside the lookup until the partition is served.
-//! If that never happens, the request times out with no known cause. A replica that has forwarded
-//! it must even report that it may have run. So until the state has served its first request, the
-//! wait ends after half of the layer's timeout. Then each attempt misses at once, and is retried.
+//! If this worker owns a request's partition, the lookup normally waits until `serve` is called for
+//! that partition. If that call never comes, the request times out without a known cause. Worse, a
+//! replica that forwarded the request has to report that it may have run.
+//!
+//! So until the state has served its first request, the lookup waits for only half of the layer's
+//! timeout. After that, each attempt fails immediately with [`Miss::NotServed`], and is retried.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,17 +16,20 @@ use crate::error::Miss;
 use crate::settings::Settings;
 use crate::source::{AnyKey, Location};
 
-/// Whether a layer's source has ever served a request, and how long requests have waited for that.
+/// Tracks whether a layer has ever served a request locally, and how long requests have been
+/// waiting for that.
 #[derive(Default)]
 pub(crate) struct FirstServe {
     has_happened: AtomicBool,
-    /// One time for all requests. If each attempt had its own, a forwarded request would nearly
-    /// always be in flight at its deadline.
+    /// When the first request began to wait. All requests share this time. If each attempt started
+    /// its own wait, a forwarded request would nearly always be in flight at its deadline, and
+    /// would be reported as "may have run".
     awaited_since: OnceLock<Instant>,
 }
 
-/// Finds out where `key` is served, but misses instead of waiting for an overdue first `serve`.
-/// Looks for another owner only if `may_forward`.
+/// Finds out where `key` is served. If the first call of `serve` is overdue, returns
+/// [`Miss::NotServed`] instead of waiting for it. Looks for a remote owner only if `may_forward` is
+/// set.
 pub(crate) async fn locate(settings: &Settings, key: &AnyKey, may_forward: bool) -> Location {
     let FirstServe { has_happened, awaited_since } = &*settings.first_serve;
     let lookup = settings.source.locate(key, may_forward);

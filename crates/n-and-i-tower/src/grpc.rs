@@ -1,8 +1,9 @@
-//! What the layer knows of gRPC: how to recognise a call, and how to end one with a status.
+//! The layer's gRPC support: recognising a call, and ending a call with a status.
 //!
-//! A gRPC client treats 502, 503 and 504 alike as `UNAVAILABLE`, which the usual retry policy
-//! repeats. So a call gets a status of its own that tells whether it may have run. Clients also
-//! make `UNAVAILABLE` themselves, so that holds only for the statuses from this module.
+//! A gRPC client maps the HTTP statuses 502, 503 and 504 all to `UNAVAILABLE`, which the usual
+//! retry policy retries. So the layer sends a gRPC status instead, whose code shows whether the
+//! call may have run. Only the statuses from this module carry that meaning, because clients also
+//! generate `UNAVAILABLE` themselves.
 
 pub(crate) mod messages;
 pub(crate) mod timeout;
@@ -37,28 +38,30 @@ pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     matches!(suffix, Some([] | [b'+' | b';', ..]))
 }
 
-/// Returns whether tonic-web has made this gRPC request from a gRPC-Web one.
+/// Returns whether tonic-web has translated this gRPC request from gRPC-Web.
 ///
-/// tonic-web sets no extension, but it always overwrites `Accept-Encoding` with this value.
+/// tonic-web sets no request extension that would show this. But it always overwrites
+/// `Accept-Encoding` with the value that is checked here.
 pub(crate) fn is_from_tonic_web(headers: &HeaderMap) -> bool {
     is_grpc(headers)
         && headers.get(ACCEPT_ENCODING).is_some_and(|codings| codings == "identity,deflate,gzip")
 }
 
-/// Returns whether this is the line of text with which older versions time a call out.
+/// Returns whether the response is a plain HTTP 504 without a gRPC status. That is how a replica
+/// with an older version of the layer reports that a call has timed out.
 pub(crate) fn is_plain_timeout(response: &Response<Body>) -> bool {
     response.status() == StatusCode::GATEWAY_TIMEOUT && !response.headers().contains_key(STATUS)
 }
 
-/// Returns the trailers-only response for a call that the layer gives up.
+/// Returns the trailers-only response for a call that the layer gives up on.
 pub(crate) fn error_response(error: ForwardError) -> Response<Body> {
     let code = match error {
         ForwardError::TimedOut { .. } => Code::DeadlineExceeded,
         ForwardError::Broken(_) => Code::Unknown,
         ForwardError::RequestBody => Code::Internal,
         ForwardError::Lookup(LookupError::NoPartition { .. }) => Code::InvalidArgument,
-        // Clients retry this code, so it is only for calls that have not run. The errors are listed
-        // one by one, so that a new one cannot get it by accident.
+        // Clients retry `UNAVAILABLE`, so use it only for calls that have not run. There is no
+        // wildcard arm, so that a new error variant cannot get this code by accident.
         ForwardError::NoOwner { .. }
         | ForwardError::NotReplayable { .. }
         | ForwardError::TooManyWaiting { .. }
@@ -74,7 +77,7 @@ pub(crate) fn error_response(error: ForwardError) -> Response<Body> {
     response
 }
 
-/// Returns the fields that end a call.
+/// Returns the `grpc-status` and `grpc-message` fields that end a call.
 pub(crate) fn status(code: Code, message: &str) -> HeaderMap {
     let mut encoded = String::new();
     for byte in message.bytes() {

@@ -14,18 +14,20 @@ pub(crate) fn of_request(received: &HeaderMap, can_upgrade: bool) -> HeaderMap {
         return headers;
     }
     remove_hop_by_hop(&mut headers, can_upgrade);
-    // gRPC servers require it, and HTTP/1.1 servers send no trailers without it.
+    // Keep `TE: trailers`. gRPC servers require it, and HTTP/1.1 servers send no trailers without
+    // it.
     if tokens(received, TE).any(|token| token.eq_ignore_ascii_case("trailers")) {
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }
-    // Without it, hyper's client would drop the chunked body of a GET.
+    // Keep `Transfer-Encoding`. Without it, hyper's client would drop the chunked body of a GET.
     for coding in received.get_all(TRANSFER_ENCODING) {
         headers.append(TRANSFER_ENCODING, coding.clone());
     }
     headers
 }
 
-/// Removes the headers that concern only one connection. Keeps an upgrade if `can_upgrade`.
+/// Removes the headers that apply only to a single connection. If `can_upgrade` is set, the headers
+/// of a protocol upgrade are kept.
 pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap, can_upgrade: bool) {
     if !has_hop_by_hop(headers) {
         return;
@@ -42,7 +44,8 @@ pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap, can_upgrade: bool) {
     }
 }
 
-/// Most messages have none, and one pass over the names is cheaper than a lookup for each.
+/// Returns whether any hop-by-hop header is present. Most messages have none, and one pass over
+/// their header names is cheaper than looking up each hop-by-hop header.
 fn has_hop_by_hop(headers: &HeaderMap) -> bool {
     headers.keys().any(|name| HOP_BY_HOP.contains(&name.as_str()))
 }

@@ -1,12 +1,14 @@
 //! Lets the requests for an unreachable owner share one connection attempt.
 //!
-//! A crashed owner keeps its partitions until its lease has expired, and their requests pile up
-//! meanwhile. So the first failure opens an outage, which works like a circuit breaker. During the
-//! outage only one request at a time is sent, the probe, and probes back off. The other requests
-//! wait until a probe gets through or their partition has another owner.
+//! A crashed owner keeps its partitions until its lease has expired, and requests for them pile up
+//! in the meantime. So the first failed attempt opens an *outage*, which works like a circuit
+//! breaker. During an outage, only one request at a time is sent to that owner, with a backoff
+//! between attempts. That request is the *probe*. The other requests wait until a probe gets
+//! through, or until their partition has a new owner.
 //!
-//! The probe is an ordinary request, so this works with any client. An outage belongs to a worker
-//! and not to its address, so it never delays a successor, even one with the same address.
+//! The probe is an ordinary request, so this works with any client. Outages are tracked by worker
+//! id and not by address, so an outage never delays a successor, even if the successor has the same
+//! address.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,8 +24,9 @@ use crate::error::Miss;
 
 const FIRST_BACKOFF: Duration = Duration::from_millis(10);
 const MAX_BACKOFF: Duration = Duration::from_millis(250);
-/// A client does not tell when it has connected. A probe that has outlasted the connect timeout
-/// must have done so, and the other requests should not wait for its slow handler.
+/// How long a probe may be in flight before the outage is considered over. The HTTP client does not
+/// report when it has connected, but a probe that outlasts the connect timeout must have connected.
+/// The other requests should then not have to wait for the probe's slow handler.
 const PRESUMED_CONNECTED: Duration = Duration::from_millis(1500);
 /// How long an outage is remembered after its latest attempt.
 const RETENTION: Duration = Duration::from_secs(5);
@@ -31,7 +34,8 @@ const RETENTION: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(crate) struct Outages {
     by_owner: Mutex<BTreeMap<WorkerId, Outage>>,
-    /// Spares requests the lock while all owners are reachable.
+    /// Whether `by_owner` has any entries. It lets requests skip the lock while all owners are
+    /// reachable.
     has_any: AtomicBool,
     ended: Notify,
 }
@@ -45,7 +49,8 @@ struct Outage {
 }
 
 impl Outages {
-    /// Allows an attempt to reach `owner`, or returns why the latest one failed.
+    /// Asks for permission to send a request to `owner`. If an outage means that the request must
+    /// wait, returns the reason why the latest attempt failed.
     pub(crate) fn admit(&self, owner: WorkerId) -> Result<Admission<'_>, Miss> {
         let admission = |probe_began| Ok(Admission { outages: self, owner, probe_began });
         if !self.has_any.load(Ordering::Relaxed) {
@@ -76,11 +81,12 @@ impl Outages {
     }
 }
 
-/// The permission for one attempt. If it is dropped without an outcome, another request may probe.
+/// The permission to make one attempt. If a probe's admission is dropped without recording an
+/// outcome, another request may become the probe.
 pub(crate) struct Admission<'a> {
     outages: &'a Outages,
     owner: WorkerId,
-    /// `None` unless the attempt is a probe.
+    /// When the attempt began if it is a probe, and `None` otherwise.
     probe_began: Option<Instant>,
 }
 
@@ -103,7 +109,7 @@ impl Admission<'_> {
                 outage.failed_at = failed_at;
                 outage.backoff = MAX_BACKOFF.min(outage.backoff * 2);
             }
-            // The attempt began before the outage was known, so it says nothing new.
+            // This attempt began before the outage was opened, so its failure adds no information.
             Some(_) => {}
             None => {
                 let outage = Outage { cause, failed_at, backoff: FIRST_BACKOFF, probe_began: None };

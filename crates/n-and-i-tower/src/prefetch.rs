@@ -5,8 +5,9 @@
 //! Many waiting unary calls can reach that limit, or a single busy stream. So the layer moves
 //! the frames into a buffer of its own.
 //!
-//! Unlike [`read_ahead`](crate::read_ahead), this never delays a request. It stops as soon as the
-//! handler or the client reads the body, so that their backpressure reaches the caller.
+//! Unlike [`read_ahead`](crate::read_ahead), prefetching never delays a request. It stops as soon
+//! as the handler or the forwarding client starts to read the body, so that their backpressure
+//! reaches the caller.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -24,33 +25,39 @@ use crate::mutex::lock;
 
 /// Reading stops once this many bytes of one body are buffered.
 const MAX_BUFFERED: usize = 1 << 20;
-/// The buffer is passed on in frames of at most this size. A frame counts against the replay limit
-/// as a whole, even if the owner refuses the request after its first bytes.
+/// The buffered data is passed on in frames of at most this size. Frames are kept small because a
+/// whole frame counts against the replay limit, even if the owner refuses the request after the
+/// first few bytes.
 const MAX_FRAME: usize = 16 << 10;
 
-/// Fills the buffer of one body. The default does nothing.
+/// A handle for filling the buffer of one body. The default value has no body, and does nothing.
 #[derive(Default)]
 pub(crate) struct Prefetch(Option<Arc<Mutex<Shared>>>);
 
 struct Shared {
     source: Body,
-    /// Frames are copied, because a tiny one can keep a large buffer of the server alive.
+    /// The prefetched data. Frames are copied into it, because holding on to even a tiny frame can
+    /// keep one of the server's large read buffers alive.
     data: BytesMut,
     /// The trailers or the error that followed `data`.
     last: NextFrame,
     has_ended: bool,
-    /// Whether the handler or the client is reading. The source wakes only the task that has polled
-    /// it last, so filling the buffer meanwhile would take the reader's wake-up away.
+    /// Whether the handler or the forwarding client is reading the body. Prefetching must pause
+    /// while this is set: the source wakes only the task that polled it last, so polling it here
+    /// would make the reader miss its wake-up.
     has_reader: bool,
     limit: usize,
     reservation: Reservation,
 }
 
 impl Prefetch {
-    /// Returns a body with the same content, and the means to fill its buffer.
+    /// Wraps `source` in a body with the same content. Also returns the handle that fills that
+    /// body's buffer.
     pub(crate) fn attach(source: Body, sender: Sender, budget: &Arc<Budget>) -> (Body, Self) {
-        // An owner that stops while it loads refuses the request. What it has read by then, and the
-        // 576 KiB in the stream's window, must fit into the 1 MiB that the sender can replay.
+        // Buffer less of a forwarded request. If this owner stops while it is still loading its
+        // state, it refuses the request, and the sender has to replay the body. So what was
+        // buffered here, plus the 576 KiB in the stream's window, must fit into the sender's
+        // default replay limit of 1 MiB.
         let limit = if sender == Sender::Replica { MAX_BUFFERED / 4 } else { MAX_BUFFERED };
         let shared = Arc::new(Mutex::new(Shared {
             source,
@@ -78,7 +85,7 @@ impl Prefetch {
         .await
     }
 
-    /// Goes on filling the buffer after a failed attempt, whose reader must have been stopped.
+    /// Resumes prefetching after a failed attempt. That attempt must no longer be reading the body.
     pub(crate) fn resume(&self) {
         if let Some(shared) = &self.0 {
             lock(shared).has_reader = false;
@@ -102,10 +109,12 @@ impl Shared {
         }
     }
 
-    /// An empty buffer always has room for one frame. So a few large uploads that have used the
-    /// budget up do not keep the messages of small unary calls from being read.
+    /// Returns whether another frame may be read. An empty buffer always has room for one frame.
+    /// That way, the messages of small unary calls are still read after a few large uploads have
+    /// used up the budget.
     fn has_room(&mut self) -> bool {
-        // Reserve first, so that the frame which has filled the buffer counts too.
+        // Update the reservation before checking the limit, so that the frame that filled the
+        // buffer also counts against the budget.
         self.reservation.grow_to(self.data.capacity()) && self.data.len() < self.limit
     }
 
@@ -114,7 +123,7 @@ impl Shared {
         if !self.data.is_empty() {
             let part = self.data.split_to(self.data.len().min(MAX_FRAME));
             if self.data.is_empty() {
-                // An emptied buffer would keep its allocation for as long as the stream lasts.
+                // Free the buffer, which would otherwise keep its allocation until the stream ends.
                 self.data = BytesMut::new();
                 self.reservation.release();
             }
@@ -127,7 +136,7 @@ impl Shared {
     }
 }
 
-/// What is in the buffer, followed by the rest of the source.
+/// A body that yields the buffered data first, and then the rest of the source.
 struct Prefetched(Arc<Mutex<Shared>>);
 
 impl http_body::Body for Prefetched {

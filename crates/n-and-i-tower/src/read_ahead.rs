@@ -1,11 +1,14 @@
 //! Reads a small request body before the request takes its guard.
 //!
-//! A hand-off waits for the guards on its partition. If the handler read the body, one client that
-//! stalls in its upload would make all keys of that partition wait.
+//! A partition cannot be handed off while a request holds a guard on it. If the handler read the
+//! body while it holds the guard, one client with a stalled upload would make the requests for all
+//! keys of that partition wait.
 //!
-//! Only a body of known length is read ahead. Any other may be a stream, as in gRPC, whose client
-//! waits for a response before it sends more. Reading also answers `Expect: 100-continue`. The
-//! handler can then no longer spare the client its upload, which matters little for a small body.
+//! Only a body of known length is read ahead. Any other body may be a stream, as in gRPC, where the
+//! client may wait for a response before it sends more.
+//!
+//! Reading the body also answers `Expect: 100-continue`. So the handler can no longer reject the
+//! request before the client uploads the body, but that matters little for a small body.
 
 use std::mem::take;
 use std::pin::Pin;
@@ -24,13 +27,14 @@ use crate::error::ForwardError;
 
 /// The length of the longest body that is read ahead.
 const MAX_LENGTH: u64 = 64 << 10;
-/// How many bytes all unfinished bodies may take together, including those of
-/// [`prefetch`](crate::prefetch). Beyond that, bodies are streamed.
+/// The limit on the total size of all partly received bodies, including those that
+/// [`prefetch`](crate::prefetch) buffers. Once it is reached, bodies are streamed instead.
 pub(crate) const MAX_TOTAL: usize = 64 << 20;
 
 /// Returns whether the body should be read before the guard is taken.
 pub(crate) fn applies(head: &Parts, body: &Body) -> bool {
-    // What follows a `CONNECT` is the tunnel. The body of an `Upgrade` request is an ordinary one.
+    // The data after a `CONNECT` is the tunnel, so do not read it. An `Upgrade` request needs no
+    // such exception, because its body is an ordinary body.
     if body.is_end_stream() || head.method == Method::CONNECT {
         return false;
     }
@@ -40,7 +44,8 @@ pub(crate) fn applies(head: &Parts, body: &Body) -> bool {
 /// Reads `body` as far as `budget` allows, and returns a body with the same content.
 pub(crate) async fn read(mut body: Body, budget: &Arc<Budget>) -> Result<Body, ForwardError> {
     let mut reservation = budget.reservation();
-    // Frames are copied, because a tiny one can keep a large buffer of the server alive.
+    // Copy the frames, because holding on to even a tiny frame can keep one of the server's large
+    // read buffers alive.
     let mut data = BytesMut::new();
     let mut trailers = None;
     let mut rest = None;
@@ -64,7 +69,7 @@ pub(crate) async fn read(mut body: Body, budget: &Arc<Budget>) -> Result<Body, F
     Ok(Body::new(ReadAhead { data: data.freeze(), trailers, rest }))
 }
 
-/// What was read of a body, followed by what was not.
+/// A body that yields the data that was read ahead, and then any unread rest of the original body.
 struct ReadAhead {
     data: Bytes,
     trailers: Option<HeaderMap>,

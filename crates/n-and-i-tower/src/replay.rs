@@ -1,8 +1,11 @@
 //! Streams a request's body, and keeps a copy so that a retry can send it again.
 //!
-//! The copy has a limit. Once more than that has been read, the copy is dropped, and the request
-//! cannot be sent again. Each attempt gets a numbered reader. The client may still poll the reader
-//! of an earlier attempt, so only the latest one yields data, and the others fail.
+//! The size of the copy is limited. Once more than the limit has been read, the copy is dropped,
+//! and the request cannot be sent again.
+//!
+//! Each attempt reads the body through its own numbered reader. The HTTP client may still poll the
+//! reader of an earlier attempt, so only the latest reader yields data, and earlier readers return
+//! an error.
 
 use std::mem::take;
 use std::pin::Pin;
@@ -28,16 +31,17 @@ struct Shared {
     has_ended: bool,
     has_failed: bool,
     limit: usize,
-    /// All that was read from the source, or `None` if that is not kept.
+    /// Everything that has been read from the source, or `None` if the copy has been dropped.
     copy: Option<Copy>,
-    /// What the current reader gets before it goes on with the source.
+    /// The data to replay to the current reader, before it continues with the source.
     backlog: Copy,
     /// The number of the current reader. The client may still poll an earlier one.
     reader: u64,
     waker: Option<Waker>,
 }
 
-/// Data is joined, so that many small frames take no more memory than the limit says.
+/// A copy of a body. The frames are merged into one buffer, so that many small frames take no more
+/// memory than the limit allows.
 #[derive(Clone, Default)]
 struct Copy {
     data: Vec<u8>,
@@ -53,8 +57,8 @@ impl Replay {
         Self(Some(Arc::new(Mutex::new(shared))))
     }
 
-    /// Returns a reader of the whole body, or `None` if its start is gone. Earlier readers fail
-    /// from now on.
+    /// Returns a new reader that starts at the beginning of the body, or `None` if the copy has
+    /// been dropped. Once there is a new reader, earlier readers return an error.
     pub(crate) fn rewind(&self) -> Option<Body> {
         let Some(state) = &self.0 else { return Some(Body::default()) };
         let mut shared = lock(state);
@@ -67,7 +71,8 @@ impl Replay {
         Some(Body::new(Reader { shared: Arc::clone(state), number }))
     }
 
-    /// Makes the current reader fail, so that a failed attempt does not read on past the limit.
+    /// Makes the current reader return an error. Otherwise a failed attempt could keep reading, and
+    /// exceed the replay limit.
     pub(crate) fn pause(&self) {
         let Some(state) = &self.0 else { return };
         let mut shared = lock(state);
@@ -147,8 +152,8 @@ impl http_body::Body for Reader {
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
         match self.current() {
             Some(mut shared) => shared.poll_frame(cx),
-            // A later attempt has taken the body over. End this copy with an error: after a clean
-            // end, its receiver would take a part for the whole body.
+            // A later attempt has taken over the body, so end this reader with an error. If it
+            // ended normally, the receiver would mistake the partial body for a complete one.
             None => Poll::Ready(Some(Err("the request was sent again".into()))),
         }
     }

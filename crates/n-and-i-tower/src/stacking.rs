@@ -1,10 +1,13 @@
-//! Lets the layers of several groups be stacked on one service, each with its own requests.
+//! Allows the layers of several groups to be stacked on one service, where each layer handles its
+//! own requests.
 //!
-//! A request for the inner layer's worker passes the outer layer first, which refuses requests for
-//! other workers. It cannot pass all of those on: if no layer is inside, a handler would run a
-//! request that was meant for another process. And a layer cannot see what it wraps. So all layers
-//! of a process are listed here. Worker ids are random, so a request that names the worker of one
-//! of them has reached the right process.
+//! A request that was forwarded to the inner layer's worker passes through the outer layer first,
+//! and a layer normally refuses requests that are meant for other workers. It cannot simply pass
+//! all such requests inward: if there is no inner layer, a handler would run a request that was
+//! meant for another process. Nor can a layer see what it wraps.
+//!
+//! So this module keeps a list of all layers in the process. Worker ids are random, so if a request
+//! names the worker of a listed layer, it has reached the right process.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -14,10 +17,10 @@ use crate::source::Locate;
 
 static SOURCES: Mutex<Vec<Arc<dyn Locate>>> = Mutex::new(Vec::new());
 
-/// Lists a layer until this is dropped.
+/// Keeps a layer in the process-wide list until this is dropped.
 ///
-/// Weak references in the list would not do. A thread that reads the list would upgrade them, and
-/// keep a dropped layer listed for all other threads meanwhile.
+/// A list of weak references would not work. A thread that reads the list would have to upgrade
+/// them, and while it held them, a dropped layer would still appear listed to all other threads.
 pub(crate) struct Listing(Arc<dyn Locate>);
 
 impl Listing {

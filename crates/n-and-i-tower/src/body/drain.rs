@@ -1,8 +1,10 @@
-//! Reads the rest of an HTTP/1 upload that nobody wants, so that its sender gets the response.
+//! Reads and discards the rest of an unwanted HTTP/1 upload, so that its sender gets the response.
 //!
-//! A server closes the connection if a request's body is dropped before its end. With unread data,
-//! that is a reset. The sender's next write then fails, and many clients give up without reading
-//! the response, such as a 401 or 413. HTTP/2 resets only the stream, after the response.
+//! If a request's body is dropped before its end, the server closes the connection. Closing a
+//! socket that has unread data resets the connection. The sender's next write then fails, and many
+//! clients give up without reading the response, such as a 401 or 413.
+//!
+//! HTTP/2 does not have this problem. It resets only the stream, and does so after the response.
 
 use std::mem::take;
 use std::pin::Pin;
@@ -19,11 +21,12 @@ use tower::BoxError;
 
 use super::{Body, NextFrame};
 
-/// How long the rest is read. The response is sent meanwhile.
+/// How long to keep reading the rest of the body. This does not delay the response.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Body {
-    /// Returns the same body of a request of this version, which is drained if it is dropped early.
+    /// Wraps a request body so that it is drained if it is dropped before its end. `version` is the
+    /// request's HTTP version. HTTP/2 bodies are returned unchanged.
     pub(crate) fn drained_on_drop(self, version: Version) -> Self {
         if version >= Version::HTTP_2 || self.is_end_stream() {
             return self;
@@ -47,7 +50,8 @@ impl Drop for Drained {
         let mut body = take(&mut self.body);
         let drain = async move {
             while let Some(Ok(_)) = body.frame().await {
-                // A body that is always ready must not keep the timeout from running.
+                // Yield from time to time. Otherwise, a body that is always ready would keep the
+                // timeout from firing.
                 coop::consume_budget().await;
             }
         };

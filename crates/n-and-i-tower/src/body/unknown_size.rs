@@ -1,4 +1,4 @@
-//! Hides a body's size, so that a server or client derives no `Content-Length` from it.
+//! Hides a body's size, so that a server or client does not derive a `Content-Length` from it.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

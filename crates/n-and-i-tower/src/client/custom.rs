@@ -1,9 +1,11 @@
-//! Sends through the user's client, and finds out whether a request that failed there has run.
+//! Sends requests through the user's client, and determines whether a failed request may have run.
 //!
-//! A GOAWAY error alone does not prove that it has not. hyper queues a request's head, and then
-//! checks the connection once more. If another thread has read a GOAWAY in between, hyper reports
-//! that error, although the server may still accept the stream. hyper polls the body only after
-//! this check. So the error is proof if the body has been polled.
+//! A GOAWAY error alone does not prove that the request has not run. hyper queues a request's head,
+//! and then checks the connection once more. If another thread has read a GOAWAY in between, hyper
+//! reports that error, although the server may still accept the stream.
+//!
+//! hyper polls the body only after this check. So if the body has been polled, a GOAWAY error did
+//! not come from the check, and does prove that the request has not run.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -37,9 +39,10 @@ impl Custom {
     }
 
     pub(super) async fn send(&self, request: Request<Body>) -> Result<Response<Body>, BoxError> {
-        // The proof described above needs a body that hyper polls, and hyper never polls an empty
-        // one. So an HTTP/2 request hides that its body is empty, which costs one empty frame. A
-        // safe request without a body, such as a GET, needs no proof, because it may run twice.
+        // A GOAWAY error can only be trusted if hyper has polled the body (see the module docs),
+        // but hyper never polls an empty body. So for HTTP/2, hide that the body is empty, at the
+        // cost of one empty frame. A safe request without a body, such as a GET, does not need
+        // this, because it is allowed to run twice.
         let needs_no_proof = request.method().is_safe() && request.body().is_end_stream();
         let hides_end = request.version() == Version::HTTP_2 && !needs_no_proof;
         let was_polled = Arc::new(AtomicBool::new(false));
@@ -55,8 +58,9 @@ impl Custom {
                 || (trusts_go_away && failure::is_go_away(&*error));
             if is_unprocessed { Unprocessed(error).into() } else { error }
         })?;
-        // If the intended worker has taken the address over, only a new connection leads to it.
-        // Only `hyper-util`'s client lets us retire the old one.
+        // The wrong worker has answered, so stop using this connection. If the intended worker has
+        // taken over the address, only a new connection can reach it. This works only with
+        // `hyper-util`'s client.
         if Refusal::of(&response) == Some(Refusal::OtherWorker)
             && let Some(connected) = &*connection.connection_metadata()
         {

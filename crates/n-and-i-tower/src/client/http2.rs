@@ -1,8 +1,8 @@
 //! Sends HTTP/2 requests over shared connections. [`lanes`] chooses the connection.
 //!
-//! If none has room, one request opens another, and the rest wait for it. A connection is used only
-//! after the server has sent its limits. So a server that accepts a connection, but closes it or
-//! stays silent, has not received any request.
+//! If no connection has room, one request opens a new connection, and the other requests wait for
+//! it. A connection is used only after the server has sent its settings. So if a server accepts a
+//! connection, but then closes it or stays silent, it has certainly not received any request.
 
 use std::io::{self, ErrorKind};
 use std::pin::pin;
@@ -29,21 +29,26 @@ use crate::body::Body;
 use crate::marker::Refusal;
 use crate::mutex::lock;
 
-/// How much of a response is buffered for a caller that does not read.
+/// The flow-control window for each response, which is how much is buffered if the caller does not
+/// read.
 ///
-/// h2 keeps each frame apart, so small events take about ten times their length in memory. It
-/// refills a window once a third is read, so a round trip may carry only two thirds: 105 MB/s at 5
-/// ms.
+/// The size is a trade-off between memory and throughput. h2 stores each frame separately, so small
+/// events take about ten times their length in memory. And h2 refills a window only once a third of
+/// it has been read, so a round trip may carry just two thirds of the window. That allows 105 MB/s
+/// at a round-trip time of 5 ms.
 const STREAM_WINDOW: u32 = 768 << 10;
-/// The largest that HTTP/2 allows. The streams' windows bound the memory.
+/// The largest connection window that HTTP/2 allows. Memory use is bounded by the stream windows
+/// instead.
 const CONNECTION_WINDOW: u32 = u32::MAX >> 1;
 const _: () = assert!(STREAM_WINDOW * MAX_STREAMS <= CONNECTION_WINDOW / 2);
-/// How long a server may take to send its settings. A busy one needs longer than its kernel.
+/// How long a server may take to send its settings. This is longer than the connect timeout: the
+/// kernel accepts a TCP connection quickly, but a busy server process takes longer to respond.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a server may take to answer a ping before its connection is closed.
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
-/// The largest response head or trailers. The caller's own limit should be the one that decides,
-/// and h2 closes the whole connection if a head is far too large.
+/// The maximum size of a response head or of trailers. It is generous for two reasons: the caller's
+/// own limit should be the one that applies, and h2 closes the whole connection if a head far
+/// exceeds this size.
 const MAX_HEAD_SIZE: u32 = 16 << 20;
 
 pub(super) async fn send(
@@ -58,7 +63,8 @@ pub(super) async fn send(
     };
     let capacity = Arc::clone(&lane.capacity);
     let response = exchange::run(sender, request, lane, reservation).await?;
-    // If the intended worker has taken the address over, only a new connection leads to it.
+    // The wrong worker has answered, so stop using this connection. If the intended worker has
+    // taken over the address, only a new connection can reach it.
     if Refusal::of(&response) == Some(Refusal::OtherWorker) {
         capacity.close();
     }
@@ -73,7 +79,7 @@ pub(super) struct Connections {
     open: Mutex<Vec<Connection>>,
     /// Held by the request that opens a connection.
     opening: tokio::sync::Mutex<()>,
-    /// The number of failed attempts to open one, and the last error.
+    /// The number of failed attempts to open a connection, and the last error.
     failures: Mutex<(u64, Option<ConnectError>)>,
 }
 
@@ -95,7 +101,9 @@ impl Connections {
         if let Some(place) = self.place(upload) {
             return Ok(place);
         }
-        // Share a failure during the wait. Otherwise each request would add its own timeout.
+        // If another request failed to connect while this one waited for the lock, return that
+        // error. Otherwise the waiting requests would each run into their own timeout, one after
+        // another.
         if let (failures, Some(error)) = &*lock(&self.failures)
             && *failures > earlier_failures
         {
@@ -132,7 +140,7 @@ impl Connections {
     }
 }
 
-/// Dropping this closes the connection after its last stream.
+/// A pooled connection. After this is dropped, the connection closes when its last stream ends.
 struct Connection {
     sender: SendRequest<Bytes>,
     capacity: Arc<Capacity>,
@@ -175,9 +183,11 @@ impl Connection {
     }
 }
 
-/// Does a connection's I/O until it is closed, or the server leaves a ping unanswered.
+/// Performs a connection's I/O until the connection is closed, or the server fails to answer a
+/// ping.
 async fn drive(mut connection: h2::client::Connection<Observed>) {
-    // h2 hands this out once, so a new connection has it.
+    // `ping_pong` returns `None` only if it was called before, which cannot be the case for a new
+    // connection.
     let Some(mut pings) = connection.ping_pong() else { return };
     let unanswered = pin!(async {
         loop {

@@ -1,20 +1,25 @@
-//! Decides which HTTP/2 streams share a connection, so that a stalled one does not block the
+//! Decides which HTTP/2 streams share a connection, so that a stalled stream does not block the
 //! others.
 //!
-//! The streams of a connection share three things:
+//! The streams of a connection compete for three things:
 //!
-//! - The server's limit on streams. A connection never gets more, so no request waits in a queue.
-//! - Our window for responses. It is larger than the windows of all streams together.
-//! - The server's window for uploads. By hyper's defaults, one unread upload can fill all of it.
+//! - The server's limit on concurrent streams. We never put more streams on a connection than that,
+//!   so no request waits in a queue.
+//! - Our flow-control window for responses. It is larger than the windows of all streams together,
+//!   so it cannot run out.
+//! - The server's flow-control window for uploads. With hyper's defaults, one unread upload can
+//!   fill all of it.
 //!
-//! So uploads are placed by their length. A request without a body fits anywhere. An upload of
-//! known length reserves that much of a window. If it is too large for that, or of unknown length,
-//! it gets a connection without other uploads.
+//! Because of the last point, a request's connection is chosen by the length of its upload. A
+//! request without a body can use any connection. An upload of known length reserves that many
+//! bytes of a connection's window. An upload that is too large for that, or whose length is
+//! unknown, gets a connection that has no other uploads.
 //!
-//! Uploads of unknown length can stay open for hours, as in a WebSocket or a bidirectional call.
-//! They share connections with each other once they occupy [`MAX_UNSHARED`]. Those connections are
-//! narrow: a stream may fill only 9/16 of the window. So it takes two unread uploads on one
-//! connection to delay the uploads of their neighbours, and no new upload joins after the first.
+//! Uploads of unknown length can stay open for hours, as in a WebSocket or a bidirectional call. So
+//! once they occupy [`MAX_UNSHARED`] connections, further ones share those connections. To limit
+//! the harm, such connections are *narrow*: each stream may fill only 9/16 of the window. It
+//! therefore takes two unread uploads to delay the other uploads on a connection, and once one
+//! unread upload has filled its part, no new upload is put on that connection.
 
 use std::sync::{Arc, Mutex};
 
@@ -25,9 +30,10 @@ use super::resets::EarlyResets;
 use crate::body::Body;
 use crate::mutex::lock;
 
-/// The most streams on one connection, whatever the server allows.
+/// The maximum number of streams on one connection, even if the server allows more.
 pub(super) const MAX_STREAMS: u32 = 100;
-/// How many connections to one server get an upload of unknown length before any gets a second.
+/// The number of uploads of unknown length to one server that each get their own connection.
+/// Further ones share these connections.
 const MAX_UNSHARED: usize = 32;
 /// The window of a new connection (RFC 9113, section 6.9.2).
 const INITIAL_WINDOW: i64 = 65_535;
@@ -49,15 +55,15 @@ impl Upload {
             return Self::None;
         }
         match request.body().size_hint().exact() {
-            // Saturating loses nothing: HTTP/2 windows are smaller than `u32::MAX`, so such a body
-            // fits none of them either way.
+            // Saturating is harmless. HTTP/2 windows are smaller than `u32::MAX`, so a body of this
+            // size does not fit into any window either way.
             Some(length) => Self::Sized(length.try_into().unwrap_or(u32::MAX)),
             None => Self::Open,
         }
     }
 }
 
-/// What one connection can carry, and what it carries now.
+/// The limits of one connection, and its current load.
 pub(super) struct Capacity {
     load: Mutex<Load>,
     pub(super) early_resets: EarlyResets,
@@ -69,9 +75,10 @@ struct Load {
     streams: u32,
     /// How many more bytes of uploads the server accepts.
     window: i64,
-    /// The largest `window` so far, which is taken for its size when nothing is unread.
+    /// The largest `window` seen so far. This is assumed to be the window's size when the server
+    /// has read everything.
     full_window: i64,
-    /// The lengths of the sized uploads that are under way.
+    /// The total length of the [`Upload::Sized`] uploads that are in progress.
     reserved: i64,
     open_uploads: u32,
     is_narrow: bool,
@@ -92,7 +99,8 @@ impl Load {
         }
     }
 
-    /// Returns whether the upload can neither block another one here, nor be blocked.
+    /// Returns whether `upload` can use this connection without blocking another upload, or being
+    /// blocked by one.
     fn isolates(&self, upload: Upload) -> bool {
         let can_take_any = self.open_uploads == 0 && self.is_flowing();
         match upload {
@@ -105,9 +113,11 @@ impl Load {
         }
     }
 
-    /// Returns whether no sized upload is under way, and the server has read most of what was sent.
+    /// Returns whether no upload of known length is in progress, and the server has read most of
+    /// the data that was sent.
     fn is_flowing(&self) -> bool {
-        // Servers refill a window only after up to half of it has been read.
+        // Half of the window is enough, because a server may wait until it has read half of a
+        // window before it refills it.
         self.reserved == 0 && self.window >= self.full_window / 2
     }
 
@@ -117,7 +127,7 @@ impl Load {
 }
 
 impl Capacity {
-    /// Returns the capacity of a connection that is opened for this upload.
+    /// Creates the capacity for a new connection. `first` is the upload for which it is opened.
     pub(super) fn new(first: Upload) -> Self {
         let load = Mutex::new(Load::new(first == Upload::Open));
         Self { load, early_resets: EarlyResets::default() }
@@ -137,7 +147,7 @@ impl Capacity {
         load.full_window = load.full_window.max(load.window);
     }
 
-    /// Keeps new streams away. The existing ones go on.
+    /// Stops new streams from using this connection. Existing streams continue.
     pub(super) fn close(&self) {
         lock(&self.load).is_closed = true;
     }
@@ -190,7 +200,7 @@ pub(super) fn choose<'a>(
     None
 }
 
-/// A stream's place on a connection. It is taken until this is dropped.
+/// Counts one stream against its connection's stream limit, until this is dropped.
 pub(super) struct Lane {
     pub(super) capacity: Arc<Capacity>,
 }
@@ -201,7 +211,7 @@ impl Drop for Lane {
     }
 }
 
-/// An upload's claim to the window of a connection. It lasts until this is dropped.
+/// Counts one upload against its connection's flow-control window, until this is dropped.
 pub(super) struct Reservation {
     capacity: Arc<Capacity>,
     upload: Upload,

@@ -15,13 +15,15 @@ use super::failure::ConnectError;
 use super::{http1, http2};
 use crate::mutex::lock;
 
-/// Short, because a vanished pod does not refuse connections, and a failed connect is retried
-/// anyway.
+/// The timeout is short, because connecting to a pod that has vanished hangs instead of being
+/// refused. A failed connect is retried anyway.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How soon a quiet connection is probed, so that streams from a vanished owner end.
+/// How long a connection may be quiet before it is probed. Without probes, the streams from an
+/// owner that has vanished would not end.
 pub(super) const KEEPALIVE: Duration = Duration::from_secs(10);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
-/// A connection is closed when this many sweeps in a row have found it unused, after 90 seconds.
+/// A connection is closed once it has been unused for more than this many sweeps in a row, which is
+/// about 90 seconds.
 pub(super) const MAX_IDLE_SWEEPS: u32 = 18;
 
 #[derive(Default)]
@@ -67,7 +69,9 @@ impl Pool {
         Ok(stream.into_inner())
     }
 
-    /// Starts the task that sweeps. A layer may be built outside a runtime, and may outlive one.
+    /// Starts the background task that closes unused connections, unless it is already running.
+    /// This is done on each connect, because a layer may be built outside a runtime, and may
+    /// outlive the runtime that ran the task.
     fn start_sweeper(self: &Arc<Self>) {
         let mut sweeper = lock(&self.sweeper);
         if sweeper.as_ref().is_none_or(JoinHandle::is_finished) {

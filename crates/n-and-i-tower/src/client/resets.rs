@@ -1,9 +1,11 @@
 //! Keeps cancelled requests from breaking the HTTP/2 connection that they share with others.
 //!
-//! Dropping a request resets its stream. hyper's server takes over 20 resets of streams that it has
-//! not accepted yet for a rapid reset attack, and closes the connection. A short stall of the owner
-//! is enough for that, if its callers time out meanwhile. So only a few young streams are reset at
-//! once. The others stay open until they are answered, or are old enough to have been accepted.
+//! Dropping a request resets its stream. If more than 20 streams are reset before hyper's server
+//! has accepted them, the server suspects a rapid reset attack, and closes the connection. A short
+//! stall of the owner is enough to cause that, if its callers time out during the stall.
+//!
+//! So only a few recently opened streams are reset immediately. The others stay open until they are
+//! answered, or until they are old enough that the server has presumably accepted them.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -17,17 +19,20 @@ use tokio::time::{Instant, timeout_at};
 use super::lanes::Lane;
 use crate::mutex::lock;
 
-/// The age at which a stream counts as accepted, and so the longest stall that is tolerated.
+/// The age at which the server is presumed to have accepted a stream. This is therefore also the
+/// longest stall of the server that this module protects against.
 const PRESUMED_ACCEPTED: Duration = Duration::from_secs(2);
-/// How many younger streams of a connection may be reset within that time.
+/// How many streams that are younger than [`PRESUMED_ACCEPTED`] may be reset on one connection,
+/// within any period of that length.
 const MAX_EARLY_RESETS: usize = 16;
 
-/// When the latest young streams of one connection were reset, the oldest first.
+/// The times of one connection's recent early resets, oldest first. A reset is early if the server
+/// may not have accepted the stream yet.
 #[derive(Default)]
 pub(super) struct EarlyResets(Mutex<VecDeque<Instant>>);
 
 impl EarlyResets {
-    /// Records one more, or returns false if there is no room for it.
+    /// Records an early reset, or returns false if the limit has been reached.
     fn admit(&self, now: Instant) -> bool {
         let mut resets = lock(&self.0);
         resets.retain(|&reset_at| now < reset_at + PRESUMED_ACCEPTED);
@@ -39,7 +44,8 @@ impl EarlyResets {
     }
 }
 
-/// The future of a response head, which delays the reset of its stream if it is dropped too early.
+/// Wraps the future of a response head. If it is dropped soon after the request was sent, and the
+/// connection has had too many early resets, it delays the reset of its stream.
 pub(super) struct PacedReset<F: Future + Send + 'static> {
     /// `None` once it has completed.
     response: Option<Pin<Box<F>>>,

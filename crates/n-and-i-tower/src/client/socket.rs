@@ -1,13 +1,14 @@
-//! The socket of a connection, which avoids two needless reports of "may have run".
+//! A socket wrapper for two cases in which a request would needlessly fail as "may have run".
 //!
-//! A server may close the connection while the client still writes: after an early answer to an
-//! upload, or after a GOAWAY. The next write then fails, and hyper and h2 would give up although
-//! the answer or the GOAWAY is there to be read. So further writes are discarded, and the failure
-//! is reported only when the reading side has ended too.
+//! First, a server may close the connection while the client is still writing, either after an
+//! early response to an upload or after a GOAWAY. The next write then fails, and hyper and h2 would
+//! give up without reading the response or the GOAWAY, which has already arrived. So the wrapper
+//! discards further writes, and reports the failure only once the read side has ended too.
 //!
-//! A server may also close an idle HTTP/1.1 connection. Tokio learns of that only at its next turn,
-//! and hyper would write a request into the closed connection. So the first read after a pause asks
-//! the operating system. hyper reads before it writes, and returns the request if that read fails.
+//! Second, a server may close an idle HTTP/1.1 connection. Tokio notices that only when it next
+//! polls for I/O events, so hyper could write a request to the closed connection. To prevent that,
+//! the first read after an idle period asks the operating system directly. hyper reads before it
+//! writes, and hands the request back unsent if that read fails.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::mem::MaybeUninit;
@@ -22,10 +23,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::task::coop;
 
-/// What the user of an HTTP/1.1 connection shares with its socket, which hyper owns.
+/// State that an HTTP/1.1 connection's user shares with the socket. hyper owns the socket, so the
+/// user cannot reach it directly.
 #[derive(Default)]
 pub(super) struct Signals {
-    /// The task that drives the connection. An idle connection wakes none.
+    /// Wakes the task that currently drives the connection. Empty while the connection is idle.
     pub(super) driver: AtomicWaker,
     /// Makes the next read check that the server has neither closed the connection nor sent data.
     pub(super) was_idle: AtomicBool,
@@ -57,8 +59,8 @@ impl Socket {
         match SockRef::from(&self.stream).peek(&mut [MaybeUninit::uninit()]) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(()),
             Err(error) => Err(error),
-            // No request is in flight, so this data is the server's last word before it closes the
-            // connection, such as a 408.
+            // No request is in flight, so the server has either closed the connection, or sent a
+            // final response before closing it, such as a 408.
             Ok(_) => Err(ErrorKind::ConnectionAborted.into()),
         }
     }
@@ -84,7 +86,8 @@ impl Socket {
             return Poll::Ready(Err(error));
         }
         self.failed_write = Some(error.kind());
-        // Yield now and then as a real write does, or a long upload would keep hyper from reading.
+        // Pretend that the write succeeded, but yield from time to time, as a real write does.
+        // Otherwise a long upload would keep hyper from reading.
         ready!(coop::poll_proceed(cx)).made_progress();
         Poll::Ready(Ok(length))
     }
@@ -104,8 +107,9 @@ impl AsyncRead for Socket {
         let result = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
         if result.is_err() || (room > 0 && buffer.remaining() == room) {
             self.has_read_all = true;
-            // The write has consumed the error of a reset, which now reads like a clean end. A
-            // response that ends with its connection must not look complete.
+            // The socket reports a reset only once. If a write has already received that error, the
+            // read sees a clean end of file. Report the reset again, so that a truncated response
+            // does not look complete if the end of the connection marks its end.
             if self.failed_write == Some(ErrorKind::ConnectionReset) {
                 return Poll::Ready(Err(ErrorKind::ConnectionReset.into()));
             }
@@ -130,7 +134,7 @@ impl AsyncWrite for Socket {
     ) -> Poll<io::Result<usize>> {
         let length = slices.iter().map(|slice| slice.len()).sum();
         self.write_with(cx, length, |stream, cx| match slices {
-            // `send` is cheaper than `writev`.
+            // For a single buffer, use a plain write, because `send` is cheaper than `writev`.
             [data] => stream.poll_write(cx, data),
             _ => stream.poll_write_vectored(cx, slices),
         })
@@ -146,8 +150,8 @@ impl AsyncWrite for Socket {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match ready!(Pin::new(&mut self.stream).poll_shutdown(cx)) {
-            // The server has reset the connection. An error would cut off the response's last
-            // frame.
+            // The server has already reset the connection. Ignore that, because an error here would
+            // make the response lose its last frame.
             Err(error) if error.kind() == ErrorKind::NotConnected => Poll::Ready(Ok(())),
             result => Poll::Ready(result),
         }

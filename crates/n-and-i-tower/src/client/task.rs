@@ -11,7 +11,7 @@ impl AbortOnDrop {
         Self(Some(tokio::spawn(task)))
     }
 
-    /// Lets the task run to its end.
+    /// Lets the task keep running after this value is dropped.
     pub(super) fn detach(&mut self) {
         self.0 = None;
     }

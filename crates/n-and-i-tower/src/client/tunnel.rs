@@ -14,16 +14,17 @@ use super::exchange::poll_window;
 use super::lanes::{Lane, Reservation};
 use crate::mutex::lock;
 
-/// Dropping this resets the stream, unless both directions have ended.
+/// The stream of an accepted `CONNECT`, as a byte stream. Dropping it resets the stream, unless
+/// both directions have ended.
 pub(crate) struct Tunnel {
     outgoing: SendStream<Bytes>,
     incoming: RecvStream,
-    /// The rest of the last frame.
+    /// The part of the last received frame that has not been read yet.
     unread: Bytes,
     _place: (Arc<Lane>, Arc<Reservation>),
 }
 
-/// A tunnel as the extension of a response, which must be `Clone`.
+/// Wraps a tunnel so that it can be stored in a response's extensions, which require `Clone`.
 #[derive(Clone)]
 struct Attached(Arc<Mutex<Option<Tunnel>>>);
 
@@ -69,7 +70,8 @@ impl AsyncRead for Tunnel {
     }
 }
 
-/// Returns whether the owner has just dropped its end. Its earlier data must still be delivered.
+/// Returns whether the error only means that the owner has dropped its end of the tunnel. That is
+/// treated as an end of file, so that the data which the owner sent earlier is still delivered.
 fn is_close(error: &h2::Error) -> bool {
     matches!(error.reason(), Some(Reason::NO_ERROR | Reason::CANCEL))
 }
@@ -85,13 +87,14 @@ impl AsyncWrite for Tunnel {
         Poll::Ready(Ok(data.len()))
     }
 
-    /// The connection's task writes what is queued without being asked.
+    /// There is nothing to flush, because the connection's task writes queued data on its own.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // This fails only if the stream is gone. Reading reports that, after the owner's last data.
+        // Ignore the error. It only occurs if the stream is gone, and the read side reports that
+        // after it has delivered the owner's last data.
         self.outgoing.send_data(Bytes::new(), true).ok();
         Poll::Ready(Ok(()))
     }

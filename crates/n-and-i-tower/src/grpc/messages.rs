@@ -1,20 +1,22 @@
-//! Passes a gRPC response on in whole messages, so that it can end with a status at any time.
+//! Relays a gRPC response in whole messages, so that the layer can end it with a status at any
+//! time.
 //!
-//! A client reports a stream that ends inside a message as `INTERNAL`, whatever its trailers say.
-//! So the start of a message is held back until its end has arrived. The client could not have
-//! used it earlier anyway.
+//! If a stream ends in the middle of a message, the client reports `INTERNAL`, regardless of the
+//! trailers. So the first part of a message is held back until the rest has arrived. The client
+//! could not have used an incomplete message anyway.
 
 use bytes::{Bytes, BytesMut};
 
-/// A message begins with a compression flag, and its length in four bytes.
+/// The length of a message's prefix: one byte for the compression flag, and four for the length.
 const PREFIX: usize = 5;
-/// The longest message that is held back. It is also the longest that clients accept by default.
+/// The size of the largest message that is held back until it is complete. This is also the largest
+/// message that clients accept by default.
 const MAX_HELD: usize = 4 << 20;
 
 #[derive(Default)]
 pub(crate) struct Messages {
     held: BytesMut,
-    /// How many bytes are missing of a message whose start has been passed on.
+    /// If the first part of a message has been passed on, the number of its bytes still to come.
     missing: usize,
 }
 
@@ -32,7 +34,8 @@ impl Messages {
         if length == 0 {
             return Bytes::new();
         }
-        // A new buffer, so that a quiet stream does not keep the memory of its largest message.
+        // Copy the rest into a new buffer. Otherwise a quiet stream would keep the allocation for
+        // its largest message.
         let rest = BytesMut::from(&self.held[length..]);
         self.held.truncate(length);
         std::mem::replace(&mut self.held, rest).freeze()

@@ -15,7 +15,8 @@ const UNITS: [(char, Duration); 6] = [
     ('H', Duration::from_secs(3600)),
 ];
 
-/// Returns the caller's timeout. A malformed one is left for the owner's server to judge.
+/// Returns the caller's timeout. A malformed header yields `None`, and is left for the owner's
+/// server to deal with.
 pub(crate) fn read(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(HEADER)?.to_str().ok()?;
     let (digits, unit) =
