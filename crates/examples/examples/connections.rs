@@ -29,7 +29,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let peers = discover(redis, config)?.with_graceful_shutdown(shutdown_signal());
     let work = peers.run_each(async move |partition| {
         let devices = (0..DEVICES).filter(|&device| partition.owns(device));
-        // These jobs last as long as the partition, so a limit would leave devices unconnected.
+        // Do not limit the concurrency. Each future runs for as long as the worker owns the
+        // partition, so the devices beyond a limit would never be connected.
         stream::iter(devices).for_each_concurrent(None, |device| watch(device, &partition)).await;
         Ok(())
     });

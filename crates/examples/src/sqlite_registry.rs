@@ -14,8 +14,9 @@ use rusqlite::{Connection, ErrorCode, OptionalExtension, TransactionBehavior};
 /// How long a request waits for the file's lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Constant, because only a power failure loses commits, and that stops all workers too. A
-/// store with replicas needs an id that changes in each failover.
+/// The id by which the lease table detects that the server may have lost writes. It can be constant
+/// here, because `SQLite` loses commits only in a power failure, which also stops all workers. A
+/// store with replicas needs an id that changes with each failover.
 const SERVER_ID: Option<u128> = Some(0);
 
 /// Stores lease tables in a file, and uses the system clock. Clones share a connection.
@@ -32,8 +33,8 @@ impl SqliteRegistry {
     pub fn open(file: impl AsRef<Path>) -> rusqlite::Result<Self> {
         let connection = Connection::open(file)?;
         connection.busy_timeout(LOCK_TIMEOUT)?;
-        // WAL mode avoids an fsync per commit. Switching to it ignores the busy timeout, so retry
-        // here.
+        // WAL mode avoids an fsync per commit. The switch to WAL mode ignores the busy timeout, so
+        // retry it here while the database is busy.
         let began = Instant::now();
         while let Err(error) = connection.pragma_update(None, "journal_mode", "WAL") {
             let is_busy = error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy);
@@ -121,8 +122,8 @@ impl LeaseStore for SqliteRegistry {
     }
 }
 
-/// Loads a group. Corrupt data counts as lost: the workers then reclaim their partitions and
-/// publish their notes again.
+/// Loads a group's lease table and notes. Corrupt data is treated as lost data: the workers then
+/// reclaim their partitions and publish their notes again.
 fn load(database: &Connection, tag: &str) -> Result<(Option<Table>, Notes), BoxError> {
     let select = |sql| database.query_row(sql, [tag], |row| row.get::<_, String>(0)).optional();
     let table = match select("SELECT leases FROM leases WHERE tag = ?1")?.map(|text| text.parse()) {

@@ -16,19 +16,22 @@ pub use self::generated::wallet_server::{Wallet, WalletServer};
 mod generated {
     use super::{Balance, Change};
 
-    /// `google.protobuf.Empty`. The generator takes only paths.
+    /// `google.protobuf.Empty`. The code generator accepts only a path as a type, so `()` needs
+    /// this alias.
     type Empty = ();
 
     include!(concat!(env!("OUT_DIR"), "/wallet.Wallet.rs"));
 }
 
-/// The name of the metadata that holds the account's id. The forwarding layer reads no messages.
+/// The metadata key that holds the account's id. The id has to be in the metadata, because the
+/// forwarding layer does not decode messages.
 pub const ACCOUNT: &str = "account";
 
 /// A deposit or a withdrawal.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Change {
-    /// Chosen by the caller, such as a UUID or the id of an order. Every retry has the same.
+    /// Identifies the change. The caller chooses it, for example a UUID or the id of an order, and
+    /// must send the same key with every retry.
     #[prost(string, tag = "1")]
     pub idempotency_key: String,
     /// In cents. A withdrawal is negative.
@@ -44,14 +47,14 @@ pub struct Balance {
     pub cents: i64,
 }
 
-/// Addresses a message to an account.
+/// Wraps a message in a request, with the account's id in its metadata.
 pub fn request<T>(account: i64, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert(ACCOUNT, account.into());
     request
 }
 
-/// Returns whether an error is the account's answer, which a retry would only repeat.
+/// Returns whether an error is a definite refusal, so that a retry would only get the same error.
 pub fn is_final(status: &Status) -> bool {
     matches!(status.code(), Code::FailedPrecondition | Code::InvalidArgument)
 }
@@ -59,8 +62,9 @@ pub fn is_final(status: &Status) -> bool {
 /// Makes a change at most once, and retries with a backoff until it knows the outcome.
 ///
 /// # Errors
-/// A [final](is_final) error means that the change is refused. Any other is that of the last of
-/// ten attempts, and leaves the outcome open: call again later, with the same key.
+/// A [final](is_final) error means that the change was refused. Any other error comes from the last
+/// of ten attempts, and the change may or may not have been made. In that case, call this function
+/// again later, with the same idempotency key.
 pub async fn change_with_retries(
     client: &mut WalletClient<Channel>,
     account: i64,

@@ -41,11 +41,12 @@ impl Auction {
     }
 
     pub(crate) fn bid(&mut self, bidder: &str, price: u64, now: i64) -> Result<(), Refusal> {
-        // This includes NUL, with which PostgreSQL could not compute the generated columns.
+        // The control characters include NUL. If the stored JSON contained one, PostgreSQL could
+        // not compute the table's generated columns.
         if !(1..=100).contains(&bidder.len()) || bidder.contains(char::is_control) {
             return Err((StatusCode::BAD_REQUEST, "a bidder must be one line of 1 to 100 bytes"));
         }
-        // The schedule may be late.
+        // The sweep in `schedule.rs` may be late, so check here whether the auction has ended.
         self.close_if_due(now);
         let is_repeated = self.price == price && self.bidder.as_deref() == Some(bidder);
         match self.phase {

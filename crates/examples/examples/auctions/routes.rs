@@ -1,4 +1,5 @@
-//! The HTTP interface. Any replica lists the auctions, and the owner of one answers for it.
+//! The HTTP interface. Any replica can list the auctions. A request about a single auction is
+//! forwarded to the replica that owns it.
 
 use axum::http::{StatusCode, Uri};
 use axum::{Router, extract::State, response::Result, routing::get};
@@ -21,7 +22,8 @@ pub(crate) fn router(auctions: Auctions, db: sqlx::PgPool) -> Router {
         .with_state(auctions)
 }
 
-/// Reads the key for the layer and for the handlers, so that they cannot decode it differently.
+/// Extracts the auction's name, which is its key. The forwarding layer and the handlers both use
+/// this function, so that they cannot decode the key differently.
 fn name(uri: &Uri) -> Result<&str, Refusal> {
     let name = uri.path().strip_prefix("/auctions/").unwrap_or_default();
     if !(1..=64).contains(&name.len()) || !name.bytes().all(|byte| byte.is_ascii_alphanumeric()) {

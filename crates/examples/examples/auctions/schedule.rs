@@ -7,11 +7,13 @@ use tokio::time::{sleep, timeout};
 
 use crate::Auctions;
 
-/// Has no `LIMIT`, because keys that keep failing would fill it. Skips locked rows, because
-/// the sweep would wait for their saves to time out.
+/// Selects the auctions that are due to close. The query has no `LIMIT`, because auctions that keep
+/// failing to close would fill the result and crowd out the others. It skips locked rows, because
+/// the sweep would otherwise have to wait for their saves to time out.
 const DUE: &str = "SELECT key FROM public.auctions WHERE due <= $1 AND partition = ANY($2)
     FOR NO KEY UPDATE SKIP LOCKED";
-/// An empty row must outlast any delayed first save of its key, which would create the row again.
+/// Removes the rows of auctions that were deleted over a day ago. A deleted auction keeps an empty
+/// row for that long, because a delayed first save of its key would otherwise create the row again.
 const PURGE: &str = "DELETE FROM public.auctions WHERE key IN (SELECT key FROM public.auctions
     WHERE deleted_at < $1 - 86400 LIMIT 1000 FOR UPDATE SKIP LOCKED)";
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,10 +36,12 @@ async fn sweep(auctions: &Auctions, db: &sqlx::PgPool) -> Result<(), axum::BoxEr
     Ok(())
 }
 
-/// Checks the due time again, because the auction may have been replaced since the query.
+/// Closes an auction if it is due. The due time is checked again here, because the auction may have
+/// been replaced by another of the same name since the query.
 ///
-/// It saves even if nothing is due. If the row is ahead of memory, as after a save that landed
-/// late, that save is a conflict, and the key is loaded again.
+/// The auction is saved even if it is not due. The row may be newer than the copy in memory, for
+/// example if an earlier save reached the database late. In that case, the new save fails with a
+/// conflict, and `KeyedState` loads the key again.
 async fn close(auctions: &Auctions, name: String) {
     let update = auctions.update(&name, |auction| {
         auction.close_if_due(now());

@@ -1,32 +1,37 @@
-//! Finds a task that kills its process, and holds it back. This file needs `serde_json` and
-//! `tracing`.
+//! Finds a task that keeps killing its process, and holds it back, which means that it refuses to
+//! run the task. This file needs `serde_json` and `tracing`.
 //!
-//! An abort, a stack overflow, a segfault or a failed allocation in one task kills each of the
-//! task's owners in turn. So the guard keeps a task's key in a local file while the task is being
-//! polled. A key that the next process finds there was running at the moment of death. Once may be
-//! chance, so the guard refuses a key only while it has two such deaths within the last hour. The
-//! refusal is an ordinary error, so the log and `n-and-i inspect` name the task.
+//! If one task causes an abort, a stack overflow, a segfault or a failed allocation, it kills its
+//! worker. The task then moves to another worker, and kills that one too.
+//!
+//! To find such a task, the guard keeps a task's key in a local file while the task is being
+//! polled. If the next process finds a key in that file, the task was running when the previous
+//! process died. One such death may be a coincidence, so the guard refuses a key only while there
+//! have been two within the last hour. The refusal is an ordinary error of the task, so the log and
+//! `n-and-i inspect` name the task.
 //!
 //! # Requirements and cost
 //!
 //! - The guard needs Unix.
-//! - Each worker needs a directory of its own, preferably in memory. The directory must outlast a
-//!   restart but no deployment, so that a fixed task runs at once. In Kubernetes, use an `emptyDir`
-//!   with `medium: Memory`.
+//! - Each worker needs a directory of its own, preferably in memory. The directory must survive a
+//!   restart of the process. It must not survive a deployment, so that a task runs again as soon as
+//!   you deploy a fix. In Kubernetes, use an `emptyDir` with `medium: Memory`.
 //! - Each poll costs two small writes.
-//! - [`CrashGuard::call`] must not wrap blocking I/O, or a death blames every waiting task.
+//! - Do not wrap blocking I/O in [`CrashGuard::call`]. If the process died, the guard would blame
+//!   every task that was waiting for I/O at that moment.
 //!
 //! # Limits
 //!
 //! The guard is a heuristic.
 //!
-//! - Each worker learns by dying twice. New pods learn again, and so does a worker whose hold has
-//!   expired.
-//! - It does not help against many bad keys at once, a crash on a thread that `call` has not
-//!   marked, or a memory leak that other tasks tip over the limit.
+//! - Each worker has to die twice before it holds a task back. That starts over in a new pod, and
+//!   when the recorded deaths are more than an hour old.
+//! - The guard does not help if many keys are bad at once, or if the crash happens on a thread that
+//!   `call` has not marked. Nor does it help if one task leaks memory, and another task then hits
+//!   the memory limit.
 //! - It does not see a crash in a destructor that runs when a task is cancelled.
-//! - It can hold back an innocent task that computes nearly all the time, or when memory is short
-//!   overall. Such a group may not recover by itself.
+//! - It can hold back an innocent task, if that task computes nearly all the time, or if the
+//!   process as a whole is short of memory. The group may then not recover by itself.
 //! - It identifies a key by its `Debug` text, which must be the same in each process. A key whose
 //!   text has 1,024 bytes or more is not guarded.
 
@@ -42,7 +47,7 @@ use std::pin::pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::UNIX_EPOCH;
 
-/// How many recent deaths hold a key back.
+/// A key is held back once it has been blamed for this many recent deaths.
 const DEATH_LIMIT: usize = 2;
 /// How long a death counts against a key.
 const WINDOW_SECONDS: u64 = 3600;
@@ -51,8 +56,9 @@ const SLOT_BYTES: usize = 1024;
 
 /// Records which tasks are running, and refuses those in which earlier processes died.
 pub(crate) struct CrashGuard {
-    /// One slot for each running key, which ends with a zero byte. A free slot starts with one.
-    /// The file needs no `fsync`, because the kernel keeps the writes of a process that dies.
+    /// A file with one slot for each running key. Each key is terminated by a zero byte, and a free
+    /// slot starts with a zero byte. The file needs no `fsync`, because the kernel keeps the writes
+    /// of a process that dies.
     running: File,
     /// The offsets of the slots in use. Several threads can mark keys at once.
     used_slots: Mutex<BTreeSet<u64>>,
@@ -61,8 +67,9 @@ pub(crate) struct CrashGuard {
 }
 
 impl CrashGuard {
-    /// Counts a death against each key that the previous process left running. Call it once, at
-    /// startup. It ignores damaged content, and fails only if it cannot create `running`.
+    /// Opens the guard's files, and counts a death against each key that was running when the
+    /// previous process ended. Call this once, at startup. It ignores damaged file content, and
+    /// fails only if it cannot create the file `running`.
     pub(crate) fn open(directory: &Path) -> io::Result<Self> {
         fs::create_dir_all(directory)?;
         let running_path = directory.join("running");
@@ -98,8 +105,9 @@ impl CrashGuard {
         Ok(marked_work.await)
     }
 
-    /// Calls `work`, and marks `key` as running meanwhile. Use it for what a task computes on
-    /// another thread, with the key that the task passed to [`Self::run`]. Only `run` refuses keys.
+    /// Calls `work`, and marks `key` as running until it returns. Use this when a task computes
+    /// something on another thread, and pass the same key as the task passed to [`Self::run`].
+    /// Unlike `run`, this function never refuses a key.
     pub(crate) fn call<T>(&self, key: impl Debug, work: impl FnOnce() -> T) -> T {
         let slot = self.reserve_slot();
         slot.write(&format!("{key:?}\0"));
@@ -157,7 +165,7 @@ fn read_deaths(path: &Path) -> Vec<(u64, String)> {
 fn write_deaths(path: &Path, deaths: &[(u64, String)]) -> io::Result<()> {
     let new_path = path.with_extension("new");
     if let Err(error) = fs::write(&new_path, serde_json::to_vec(deaths)?) {
-        // Leave what space there is to the running keys.
+        // The disk may be full. Remove the partial file, to leave the remaining space to `running`.
         _ = fs::remove_file(new_path);
         return Err(error);
     }
@@ -177,7 +185,8 @@ fn parse_slot(slot: &[u8]) -> Option<String> {
     if key.is_empty() { None } else { Some(key.to_owned()) }
 }
 
-/// Whether a death still counts. One far in the future does not, in case the clock stepped back.
+/// Returns whether a death at this time still counts. If the clock has stepped back, a death can
+/// lie far in the future. Such a death does not count.
 fn is_recent(time: u64) -> bool {
     unix_time().abs_diff(time) < WINDOW_SECONDS
 }

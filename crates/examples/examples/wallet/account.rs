@@ -1,14 +1,16 @@
 //! The rules of an account: it is never overdrawn, and it applies each idempotency key once.
 //!
-//! An account is a ledger. It keeps its latest entries in memory, and answers a repeated key from
-//! the entry that the first call made.
+//! An account is a ledger, which keeps its latest entries in memory. If a call repeats an
+//! idempotency key, the account answers it from the entry that the first call made.
 //!
 //! The idempotency key is part of the account's value, so one save stores the change and its key
 //! together.
 //!
-//! The table's unique index refuses a key that the account has forgotten, so it is never applied
-//! twice. But that fails the other changes of the same save, and the late caller gets `UNAVAILABLE`
-//! instead of its answer. Remember more keys than an account gets while a caller retries.
+//! If a retry comes so late that its entry is no longer in memory, the table's unique index refuses
+//! the key, so the change is still never applied twice. However, the other changes in the same save
+//! fail with it, and the late caller gets `UNAVAILABLE` instead of the original answer. So choose
+//! [`REMEMBERED`] larger than the number of changes that an account can get while one caller is
+//! retrying.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,7 +18,8 @@ use std::sync::Arc;
 use n_and_i_examples::wallet_api::{Balance, Change};
 use tonic::Status;
 
-/// How many entries an account remembers. A retry gets its answer if it comes within so many.
+/// How many entries an account keeps in memory. A retry gets the original answer as long as its
+/// entry is among them.
 pub(crate) const REMEMBERED: u16 = 1_000;
 
 #[derive(Clone)]
@@ -46,7 +49,8 @@ impl Account {
         self.entries.back().map_or(0, |entry| entry.position)
     }
 
-    /// Returns the entry for a change, and makes it first unless the key has one.
+    /// Returns the entry for a change. Creates the entry, unless there already is one with the
+    /// change's idempotency key.
     pub(crate) fn enter(&mut self, change: &Change) -> Result<Entry, Status> {
         let key = change.idempotency_key.as_str();
         if !(1..=100).contains(&key.len()) || key.contains(char::is_control) {
@@ -61,9 +65,9 @@ impl Account {
             return Ok(earlier.clone());
         }
 
-        // A refusal gets an entry too. An earlier attempt with this key may still be on its way to
-        // the owner or to the database. Without the entry, that attempt could succeed after a
-        // deposit, although we have told the caller that the change is refused.
+        // Record a refused change too. An earlier attempt with the same key may still be on its way
+        // to the owner or to the database. Without an entry, that attempt could succeed after a
+        // later deposit, although we have told the caller that the change was refused.
         let before = self.balance().cents;
         let after = before.checked_add(change.amount).filter(|after| *after >= 0);
         let entry = Entry {

@@ -1,8 +1,9 @@
 //! A connection pool with timeouts on queries and pings. sqlx's default pool has none of them.
 //!
-//! While a synchronous standby is down, this pool fills `max_connections`, and new workers cannot
-//! connect. To prevent that, give the pool a role with a `CONNECTION LIMIT`, and the registry
-//! another role, through `connect_url`. With `connect(&pool)`, the registry would share the limit.
+//! While a synchronous standby of PostgreSQL is down, this pool uses up the server's
+//! `max_connections`, so that new workers cannot connect. To prevent that, let the pool log in as a
+//! role that has a `CONNECTION LIMIT`. Connect the registry as another role, with `connect_url`. If
+//! you used `connect(&pool)` instead, the registry would be subject to the same limit.
 
 use std::io;
 use std::time::Duration;
@@ -12,16 +13,19 @@ use sqlx::postgres::PgPoolOptions;
 use sqlx::{Connection, Executor, PgConnection, PgPool};
 use tokio::time::timeout;
 
-/// The server gives up before `KeyedState` does, after 10 s. So a locked row strands no connection,
-/// and a replica that freezes within a transaction loses its locks.
+/// These timeouts make the server give up before `KeyedState` does, which is after 10 s. As a
+/// result, a query that waits for a locked row does not tie up its connection indefinitely. And if
+/// a replica freezes within a transaction, the server releases its locks.
 ///
 /// Behind PgBouncer in transaction mode, set these with `ALTER ROLE` instead.
 const SERVER_TIMEOUTS: &str = "SET lock_timeout = '1s'; SET statement_timeout = '5s';
     SET idle_in_transaction_session_timeout = '5s'";
-/// Short, because after a failover each silent connection delays one call by this much.
+/// The timeout for checking an idle connection before it is used. It is short, because after a
+/// failover, each connection that no longer responds delays one call by this much.
 const IDLE_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
-/// Longer than `statement_timeout`, because this ping waits behind an abandoned query. If the pool
-/// replaced that connection sooner, such queries would pile up on the server.
+/// The timeout for the ping when a connection returns to the pool. If the caller has abandoned a
+/// query, the ping has to wait for that query, so this is longer than `statement_timeout`. If the
+/// pool replaced the connection sooner, abandoned queries would pile up on the server.
 const RELEASE_PING_TIMEOUT: Duration = Duration::from_secs(6);
 
 pub(crate) fn connect_lazy(url: &str) -> Result<PgPool, UrlError> {
@@ -29,21 +33,24 @@ pub(crate) fn connect_lazy(url: &str) -> Result<PgPool, UrlError> {
         .after_connect(|connection, _| {
             Box::pin(async { connection.execute(SERVER_TIMEOUTS).await.map(drop) })
         })
-        // sqlx pings a connection when it is taken and when it comes back, without a timeout. A
-        // silent connection would keep its slot for ever.
+        // By default, sqlx pings a connection when it is acquired and when it is released, without
+        // a timeout. A connection that no longer responds would then occupy its slot in the pool
+        // for ever. So use our own checks, which have timeouts.
         .test_before_acquire(false)
         .before_acquire(|connection, _| Box::pin(can_write(connection, IDLE_CHECK_TIMEOUT)))
         .after_release(|connection, _| Box::pin(ping(connection, RELEASE_PING_TIMEOUT)));
     Ok(options.connect_lazy_with(parse_url(url)?))
 }
 
-/// Fails if the connection is silent. On an error, the pool closes it without another message.
+/// Fails if the connection does not respond within `limit`. After an error, the pool closes the
+/// connection without sending anything more on it.
 async fn ping(connection: &mut PgConnection, limit: Duration) -> sqlx::Result<bool> {
     timeout(limit, connection.ping()).await.map_err(io::Error::from)??;
     Ok(true)
 }
 
-/// A switchover can leave connections on a server that has become a standby.
+/// Returns whether the connection's server accepts writes. A switchover can leave connections on a
+/// server that has become a standby.
 async fn can_write(connection: &mut PgConnection, limit: Duration) -> sqlx::Result<bool> {
     let query = sqlx::query_scalar("SELECT current_setting('transaction_read_only') = 'off'");
     timeout(limit, query.fetch_one(connection)).await.map_err(io::Error::from)?
