@@ -1,7 +1,10 @@
-//! A long run over all faults, together and each alone, that counts what happened: `cargo run
-//! --release -p n-and-i-sim --example soak -- 100` for 100 million worker-intervals, half of them
-//! in groups that share by pairs and half in partitioned ones; `-- 100 partitions` for one way
-//! only. Ends with the seed and the trace of the first violation.
+//! A soak test, which simulates all faults, both together and one at a time, and counts what
+//! happened.
+//!
+//! `cargo run --release -p n-and-i-sim --example soak -- 100` simulates 100 million
+//! worker-intervals (one worker for one interval), half of them with pairs and half with
+//! partitions. To test only one mode, name it too, as in `-- 100 partitions`. At the first
+//! violation, the program prints the seed and the trace, and exits.
 
 use std::collections::BTreeMap;
 use std::num::NonZero;
@@ -14,7 +17,8 @@ use n_and_i_sim::{Fault, Faults, Scenario};
 
 const INTERVALS: u64 = 2_000;
 
-/// Runs seeds from 1 on all cores until so many worker-intervals are simulated; adds up the faults.
+/// Runs the scenario with the seeds 1, 2, 3 and so on, on all cores, until it has simulated
+/// `worker_intervals`. Adds the faults that occurred to `faults`.
 fn soak(
     name: &str,
     scenario: &Scenario,
@@ -67,8 +71,9 @@ fn plan(partitions: Option<i32>) -> Vec<(String, Scenario, f64)> {
     let mut add = |name: &str, workers, faults: &Faults, peace, share| {
         let scenario = Scenario::new(workers, faults.clone()).with_intervals(INTERVALS);
         let mut scenario = scenario.with_weather(24, peace).with_partitions(partitions);
-        // With different gaps, two workers' turns can coincide, so that they swap indices. The
-        // documentation of `Config::with_gap` says so.
+        // If workers have different gaps, two of them can register at nearly the same time and swap
+        // indices, as the documentation of `Config::with_gap` explains. Such a group may be
+        // unsettled even after a recovery period.
         if faults.mixed_gaps && partitions.is_none() {
             scenario = scenario.allow_unsettled();
         }
@@ -82,7 +87,7 @@ fn plan(partitions: Option<i32>) -> Vec<(String, Scenario, f64)> {
     for workers in [3, 5] {
         add("all, mixed gaps", workers, &mixed, 40, 0.05);
     }
-    // Workers that leave in order are replaced.
+    // A worker that shuts down gracefully is replaced, so more shutdowns mean more hand-offs.
     for workers in [2, 3, 5, 10] {
         add("all, many hand-offs", workers, &Faults::all().with(Fault::Leave, 0.5), 40, 0.07);
     }
@@ -104,7 +109,7 @@ fn plan(partitions: Option<i32>) -> Vec<(String, Scenario, f64)> {
 }
 
 fn run(millions: f64, way: Option<&str>) -> Result<(), String> {
-    // More partitions than workers, and fewer.
+    // Test both with more partitions than workers, and with fewer.
     let (pairs, partitions) = (plan(None), [plan(Some(256)), plan(Some(4))].concat());
     let plans = match way {
         None => vec![pairs, partitions],

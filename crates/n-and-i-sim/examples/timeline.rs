@@ -1,8 +1,9 @@
 //! Draws what each worker of a simulated group does over time:
 //! `cargo run -p n-and-i-sim --example timeline -- docs/images/one-of-each.svg`.
 //!
-//! Above, each worker has a row of bars: the partitions that it owns, or why it owns none. Below is
-//! the share of the tasks that had an owner. For a picture of another group, change `scenario`.
+//! In the upper chart, each worker has a row of bars, which show the partitions that it owns, or
+//! the reason why it owns none. The lower chart shows the fraction of the tasks that had an owner.
+//! To draw another group, change the function `scenario`.
 
 use std::error::Error;
 
@@ -18,9 +19,9 @@ const INTERVALS: u32 = 32;
 const SEED: u64 = 8;
 
 const SIZE: (u32, u32) = (920, 450);
-/// How high the part with the workers is, in pixels.
+/// The height of the upper chart, which has a row for each worker, in pixels.
 const ROWS: u32 = 260;
-/// How much room there is left of the time, for labels.
+/// The width of the area for labels to the left of each chart, in pixels.
 const LABELS: u32 = 80;
 const FONT: &str = "sans-serif";
 const GREY: RGBColor = RGBColor(222, 225, 229);
@@ -61,7 +62,7 @@ fn draw_workers(
     intervals: impl Fn(u64) -> f64,
 ) -> Result<(), Box<dyn Error>> {
     let workers = timeline.spans.iter().map(|span| span.worker + 1).max().unwrap_or(1);
-    // Rows count from above.
+    // The y axis is reversed, so that worker 0 is at the top.
     let mut chart = ChartBuilder::on(area)
         .margin_right(20)
         .margin_top(20)
@@ -86,7 +87,7 @@ fn draw_workers(
             Rectangle::new(corners, colour.filled()),
             Rectangle::new(corners, WHITE.stroke_width(1)),
         ])?;
-        // Only where it fits.
+        // Draw the label only if it fits into the bar.
         if until - from > 0.25 * to_f64(label.len() as u64) {
             let at = (f64::midpoint(from, until), middle);
             chart.draw_series([Text::new(label, at, text(centred))])?;

@@ -1,9 +1,9 @@
 //! Run statistics: task coverage, idle time and time to the first lease.
 //!
-//! Coverage is the fraction of all tasks that have an owner. The world reports each lease once it
-//! has ended, and the account adds the lease's fraction of the tasks to the intervals that it
-//! spanned. The cost of a planned membership change is the coverage that is missing between that
-//! change and the next.
+//! Coverage is the fraction of all tasks that have an owner. When a lease has ended, the event loop
+//! reports it to the [`Account`], which adds the lease's fraction of the tasks to each interval
+//! that the lease spanned. The cost of a planned membership change is the coverage that is missing
+//! between that change and the next one.
 
 use n_and_i::Reason;
 
@@ -85,8 +85,8 @@ impl Account {
     /// Returns the mean work lost per change of this kind. The unit is the work of the whole group
     /// in one interval.
     ///
-    /// Each change is measured until the next one. The last change has no next one, so it counts
-    /// only if `end` is given.
+    /// Each change is measured until the next planned change of any kind. The last change has no
+    /// next one, so it is measured until `end`, and is left out if `end` is `None`.
     pub(crate) fn lost_per(&self, what: Planned, end: Option<u64>) -> Option<f64> {
         let nexts = self.changes.iter().skip(1).map(|next| next.at).chain(end);
         let followed = self.changes.iter().zip(nexts);
@@ -120,8 +120,8 @@ impl Account {
         self.lived / self.interval
     }
 
-    /// Returns the mean and the minimum coverage of the whole intervals before `end`, without the
-    /// first `skipped` ones.
+    /// Returns the mean and the minimum coverage per interval. Leaves out the first `skipped`
+    /// intervals, and counts only intervals that are complete at `end`.
     pub(crate) fn share(&self, end: u64, skipped: u64) -> (f64, f64) {
         let skipped = usize::try_from(skipped).unwrap_or(usize::MAX);
         let whole = usize::try_from(end / self.interval).unwrap_or(usize::MAX);
@@ -144,7 +144,8 @@ impl Account {
         }
     }
 
-    /// Worker-intervals spent idle, by reason; only reasons that occurred.
+    /// Returns the worker-intervals spent idle for each reason. Omits the reasons that never
+    /// occurred.
     pub(crate) fn idle_by_reason(&self) -> Vec<(Reason, f64)> {
         let sums = Reason::ALL.iter().zip(self.idle).filter(|(_, span)| *span > 0);
         sums.map(|(reason, span)| (*reason, to_f64(span) / to_f64(self.interval))).collect()

@@ -1,8 +1,9 @@
-//! Tests that a simulation's cost grows in proportion to its workers. They count the steps that
-//! could make it quadratic.
+//! Tests that the cost of a simulation grows linearly with the number of workers. The tests count
+//! the operations that could make it quadratic.
 //!
-//! These are the CPU times of `n-and-i simulate --intervals 52`, which has one storm with all
-//! faults. They come from a debug build, so only their ratios matter:
+//! The table shows the CPU times of `n-and-i simulate --intervals 52`, a run that has one storm (a
+//! period with faults) of all kinds of fault. The times come from a debug build, so only their
+//! ratios matter:
 //!
 //! | workers | 10 | 100 | 1,000 |
 //! |---|---|---|---|
@@ -17,7 +18,8 @@ use crate::{Faults, Scenario};
 type Counter = LocalKey<Cell<u64>>;
 
 thread_local! {
-    /// Copies of the whole store, each of which takes time in proportion to the group.
+    /// Counts the copies of the whole store. Each takes time in proportion to the size of the
+    /// group.
     pub(crate) static STORE_COPIES: Cell<u64> = const { Cell::new(0) };
     /// Comparisons of a new claim with another claim, or with a bound on several.
     pub(crate) static COMPARISONS: Cell<u64> = const { Cell::new(0) };

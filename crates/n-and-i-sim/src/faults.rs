@@ -30,9 +30,11 @@ macro_rules! faults {
                 }
             }
 
-            /// Returns the default rate, which leaves a group of ten time to recover. It is a
-            /// probability per message for message faults, and the expected count per interval for
-            /// the others.
+            /// Returns the default rate, which is low enough that a group of ten workers has time
+            /// to recover.
+            ///
+            /// For [message faults](Self::is_of_messages), a rate is the probability per message.
+            /// For the other faults, it is the expected number of occurrences per interval.
             pub const fn usual_rate(self) -> f64 {
                 match self {
                     $(Self::$kind => $usual,)+
@@ -100,9 +102,10 @@ impl Fault {
         matches!(self, Self::SlowMessage | Self::LostRequest | Self::LostReply | Self::Duplicate)
     }
 
-    /// Returns whether the fault introduces a second interval length. With such a fault, tasks stay
-    /// exclusive only if the server loses no data, or loses it just after it has refused the worker
-    /// with the other interval.
+    /// Returns whether the fault starts a worker whose interval length differs from the group's.
+    ///
+    /// With such a fault, tasks are only guaranteed to stay exclusive if the server loses no data,
+    /// or if it loses data just after it has refused that worker.
     pub const fn is_of_other_intervals(self) -> bool {
         matches!(self, Self::OtherInterval | Self::LostAfterRefusal)
     }
@@ -158,7 +161,7 @@ impl FromStr for Fault {
     }
 }
 
-/// How often each kind of fault happens, and how the group is made up.
+/// How often each kind of fault happens, and how the workers of the group differ from each other.
 #[derive(Clone, PartialEq)]
 pub struct Faults {
     rates: [f64; Fault::ALL.len()],
@@ -167,15 +170,19 @@ pub struct Faults {
     /// Clocks drift in both directions, so two can differ by twice this value. The guarantees allow
     /// a difference of 1.5 %, which makes 0.0075 the supported limit.
     pub clock_rate: f64,
-    /// Whether workers have different gaps, from a fifth of the configured one to three times it.
+    /// Whether the workers have different [gaps](n_and_i::Config::with_gap), from a fifth of the
+    /// configured gap to three times that gap.
     ///
-    /// With pairs, this weakens the check of recovery. The recovery period is
-    /// [extended](crate::Scenario::with_weather) until the group is first seen settled, so a group
-    /// that keeps flapping often passes. Also assert on
+    /// With pairs, this weakens the check that the group recovers from faults. The recovery period
+    /// is [extended](crate::Scenario::with_weather) until the group is seen to be settled for the
+    /// first time, so a group that keeps flapping often passes. To catch that, also assert on
     /// [`served_mean`](crate::Outcome::served_mean).
     pub mixed_gaps: bool,
-    /// The number of workers from other implementations, which only increment the counters.
-    /// With pairs, they turn the check of recovery off, because their tasks have no visible owner.
+    /// The number of additional workers that run another implementation of the protocol. They only
+    /// increment the counters.
+    ///
+    /// With pairs, such workers turn off the check that the group recovers from faults, because the
+    /// simulator cannot see whether their tasks have an owner.
     pub foreign: u32,
 }
 
@@ -187,8 +194,9 @@ impl Faults {
 
     /// Enables the faults at their default rates, with up to 0.1 % clock drift.
     ///
-    /// This excludes a [second interval length](Fault::is_of_other_intervals), whose leases can
-    /// overlap with the group's if the guard key is lost.
+    /// This excludes the faults that start a worker with a [different interval
+    /// length](Fault::is_of_other_intervals). Such a worker's leases can overlap with those of the
+    /// group if the server loses the key that holds the group's parameters.
     pub fn all() -> Self {
         let mut faults = Self::none();
         for &fault in Fault::ALL {
@@ -212,7 +220,7 @@ impl Faults {
         self
     }
 
-    /// How often this kind happens: see [`Fault::usual_rate`].
+    /// Returns the rate of this fault. [`Fault::usual_rate`] explains the unit.
     pub fn rate(&self, fault: Fault) -> f64 {
         self.rates[fault.number()]
     }

@@ -1,9 +1,12 @@
-//! A shortcut that clears most new claims without comparing them with all others.
+//! A shortcut that shows most new claims to be free of conflicts, without comparing them with all
+//! other claims.
 //!
-//! When a group that shares by pairs changes, every worker gets a new claim, so comparing each with
-//! all others would take quadratic time. Instead, the claims are summarized by upper bounds on
-//! their deadlines and tokens. A new claim that is beyond the bounds conflicts with nothing. The
-//! bounds may be too high, which only costs a full comparison, but must never be too low.
+//! When the membership of a group with pairs changes, every worker gets a new claim. Comparing each
+//! of them with all other claims would take quadratic time. Instead, the existing claims are
+//! summarized by upper bounds on their deadlines and tokens. If a new claim starts after those
+//! deadlines and has a greater token, it cannot conflict with any of them.
+//!
+//! The bounds must never be too low. They may be too high, which only costs a full comparison.
 
 use std::collections::BTreeMap;
 
@@ -39,8 +42,8 @@ impl Bounds {
 
     /// Returns false if `new` certainly conflicts with no covered claim.
     pub(super) fn may_conflict(&self, new: &Claim, tokens_from: u64) -> bool {
-        // Two pairs with the same `n` share tasks only if they are equal. Pairs with another `n`
-        // may all share tasks with the new one.
+        // Two pairs with the same `n` have tasks in common only if they are equal. But any pair
+        // with a different `n` may have tasks in common with the new one.
         let (n, i) = pair_of(new);
         let same_pair = self.by_pair.get(&(n, i));
         let other_sizes = self.by_size.iter().filter(|(size, _)| **size != n);
@@ -72,7 +75,8 @@ impl Bound {
         self.busy_until > new.from || self.compared_token(tokens_from) >= Some(new.token())
     }
 
-    /// Returns the greatest token, unless all claims have since been exempted from the comparison.
+    /// Returns the greatest token, or `None` if all covered claims were granted before
+    /// `tokens_from`, and are therefore exempt from the comparison.
     fn compared_token(&self, tokens_from: u64) -> Option<u64> {
         if self.token_from >= tokens_from { self.token } else { None }
     }

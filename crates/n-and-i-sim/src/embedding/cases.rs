@@ -9,7 +9,7 @@ use crate::random::Random;
 /// The greatest drift of a process's clock.
 const CLOCK_RATE: f64 = 0.001;
 
-/// On how many seeds shrinking tries each kind of fault alone.
+/// The number of seeds with which [`shrink`] tries each kind of fault on its own.
 const SEEDS_PER_KIND: u64 = 6;
 
 /// Everything that determines a run, apart from the loop and its configuration.
@@ -23,9 +23,9 @@ impl Case {
     /// Returns a case with about a third of all kinds of fault, at up to eight times their usual
     /// rates.
     ///
-    /// A mix of all kinds would leave the group little time to work, and a loop's mistake shows
-    /// only while the loop works. Seed 1 has no faults, so a mistake that needs no fault is
-    /// reported with the shortest timeline.
+    /// With all kinds at once, the group would have little time to work, and a mistake in a loop
+    /// shows only while the loop is working. Seed 1 has no faults, so that a mistake that shows
+    /// even without faults is reported with the shortest possible timeline.
     pub(super) fn generate(seed: u64) -> Self {
         let mut random = Random::new(seed).fork();
         let mut faults = Faults::none();
@@ -43,8 +43,9 @@ impl Case {
         [2, 3, 4][(self.seed % 3) as usize]
     }
 
-    /// Returns whether writes take time. Like late replies, that depends on the seed alone, so that
-    /// `with_case` repeats it. Seed 1 has neither.
+    /// Returns whether writes take time in this case. Like `has_late_replies`, this depends only on
+    /// the seed, so that `with_case` reproduces it. Seed 1 has neither slow writes nor late
+    /// replies.
     pub(super) fn has_slow_writes(&self) -> bool {
         self.seed.is_multiple_of(2)
     }
@@ -92,9 +93,9 @@ fn chance_of(fault: Fault) -> f64 {
 
 /// Looks for a case with the same problem and fewer kinds of fault.
 ///
-/// Without one kind, the others strike at different times, so the problem may vanish by chance. The
-/// search therefore begins with each kind alone, on several seeds. If no kind is enough, it removes
-/// kinds one by one.
+/// Removing one kind of fault changes the times at which the others strike, so the problem may
+/// vanish by chance. The search therefore first tries each kind on its own, with several seeds. If
+/// no single kind causes the problem, it removes kinds from the original case one by one.
 pub(super) fn shrink(
     mut failure: Failure,
     mut examine: impl FnMut(&Case) -> Result<(), Failure>,

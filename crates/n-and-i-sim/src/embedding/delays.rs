@@ -1,8 +1,9 @@
 //! Makes a process's writes take time, and its replies arrive late.
 //!
-//! The world's faults strike independently of each other, so a late reply is almost always followed
-//! by a prompt one that repairs any damage. Here a late reply is often the last for a while, so
-//! that a lease which rests on it runs to its end.
+//! The simulator's ordinary faults strike independently of each other. A late reply is therefore
+//! almost always followed by a prompt one, which repairs any damage. This module often holds back
+//! the replies that follow a late one too, so that a lease that is based on the late reply runs all
+//! the way to its end.
 
 use std::time::Duration;
 
@@ -14,10 +15,11 @@ use crate::random::Random;
 
 /// The probability that a reply is late.
 const LATE_CHANCE: f64 = 0.04;
-/// For how many intervals the replies after a late one may be held back. That outlasts any lease.
+/// For how many intervals the replies that follow a late one may be held back. This is longer than
+/// any lease.
 const SILENCE: u32 = 3;
 
-/// The delays of one process. They apply only while the case has its faults.
+/// The delays of one process. They apply only during the part of the case that has faults.
 pub(super) struct Delays {
     pub(super) is_storming: bool,
     /// Zero if the case has no slow writes.
@@ -31,7 +33,8 @@ pub(super) struct Delays {
 impl Delays {
     pub(super) fn new(expected: &Expectations, case: &Case, random: Random) -> Self {
         let interval = expected.group.interval();
-        // Writing to every task takes at most a quarter of an interval, so renewals still succeed.
+        // Even a write to all tasks in a row takes at most a quarter of an interval in total, so
+        // that renewals still succeed.
         let longest_write = interval / 4 / u32::try_from(expected.tasks).unwrap_or(u32::MAX);
         Self {
             is_storming: false,
@@ -52,7 +55,8 @@ impl Delays {
         }
     }
 
-    /// Returns when the loop gets a reply that arrives now, or `None` if it gets it at once.
+    /// Decides whether to delay a reply that arrives now. Returns the time at which the loop gets
+    /// the reply, or `None` if it is not delayed.
     pub(super) fn of_reply(&mut self, now: Instant) -> Option<Instant> {
         if !self.is_storming || !self.has_late_replies {
             return None;

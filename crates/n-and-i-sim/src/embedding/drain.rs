@@ -1,13 +1,13 @@
 //! Times the drain of a worker in a healthy group, to find holds that never end.
 //!
-//! Such a hold delays the release of its partition until the drain timeout has passed since the
-//! revocation. The kit cannot see the revocation. It sees only that the worker announces its drain
-//! to the store. The revocation follows at once, or after a notice period of a quarter of an
-//! interval. So the kit applies two rules:
+//! If a loop never ends a hold, the hold's partition is released only when the drain timeout has
+//! passed, counted from the revocation. The kit cannot see when the revocation happens. It only
+//! sees the worker announce its drain to the store. The revocation follows either at once, or after
+//! a notice period of a quarter of an interval. So the kit applies two rules:
 //!
-//! - A drain that lasts the timeout plus the notice period is always too slow.
-//! - A drain that lasts only the timeout may be a notice period followed by a long job. It passes
-//!   if a job has completed just before the release, and none was abandoned.
+//! - A drain that lasts for the timeout plus the notice period is always too slow.
+//! - A drain that lasts only for the timeout may be legitimate: a notice period, followed by a long
+//!   job. It passes if a job has completed just before the release, and no job was abandoned.
 
 use n_and_i::partitions::{Phase, View, WorkerView};
 use n_and_i_core::WorkerId;
@@ -22,7 +22,7 @@ pub(super) struct Drain {
     pub(super) worker: WorkerId,
     commanded_at: u64,
     announced_at: u64,
-    /// A partition that the worker still had at the latest read.
+    /// A partition that the worker still owned when the kit last read the store.
     kept: u16,
     interval: u64,
     timeout: u64,
@@ -45,9 +45,10 @@ impl Drain {
             return None;
         };
         self.kept = kept;
-        // The worker announces its drain right after its last request as a member. So the last view
-        // in which it is not leaving gives the time of the announcement. Cap that time, or a worker
-        // that ignores the command would never reach the limit, and would stall the case.
+        // The worker announces its drain right after its last request as a member. So use the last
+        // view in which it is not yet leaving as the time of the announcement. Cap that time at one
+        // interval after the command. Otherwise, a worker that ignores the command would never
+        // exceed the time limit, and the case would never end.
         if !is_leaving(worker) {
             self.announced_at = ledger.now().min(self.commanded_at + self.interval);
         }
@@ -56,8 +57,8 @@ impl Drain {
 
     /// Fails if the drain has outlasted the notice and the timeout.
     pub(super) fn check_duration(&self, ledger: &mut Ledger) {
-        // A very short timeout disappears in the notice period, so a leaked hold looks like a
-        // prompt release. In that case, fail only a drain that never seems to end.
+        // If the timeout is much shorter than the notice period, the kit cannot tell a leaked hold
+        // from a prompt release. In that case, fail only a drain that never seems to end.
         let limit = if self.timeout < self.interval / 8 {
             10 * self.interval
         } else {
@@ -68,7 +69,8 @@ impl Drain {
         }
     }
 
-    /// Fails if the last release has come after the timeout, and not because a job has completed.
+    /// Fails if the worker has released its last partition only after the timeout, unless a job
+    /// that has just completed explains the delay.
     fn check_release(&self, ledger: &mut Ledger) {
         // Skip short timeouts, because the notice period alone could make a correct drain last that
         // long.

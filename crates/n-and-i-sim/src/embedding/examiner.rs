@@ -1,5 +1,5 @@
-//! Connects a test to the simulated world: starts its processes, and passes the world's events on
-//! to the ledger and the operator.
+//! Connects a `LoopTest` to the simulated world. The examiner starts the test's processes, and
+//! passes the world's events on to the `Ledger` and the `Operator`.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -84,7 +84,8 @@ impl<'a> Program for Examiner<'_, '_, 'a> {
         Some(self.operator.step(&mut self.ledger.borrow_mut(), &self.ports))
     }
 
-    /// Reports a recovery that never ends, so that the world starts no second period of faults.
+    /// After the first period of faults, always reports that the group is still recovering, so that
+    /// the world never starts a second one.
     fn is_recovering(&self) -> bool {
         self.operator.is_past_storm()
     }
@@ -127,8 +128,8 @@ impl<'a> Program for Examiner<'_, '_, 'a> {
         }
     }
 
-    /// Records the stall, and makes a random process freeze for as long in its next write. The
-    /// world itself stalls a process only between turns.
+    /// Records the stall. Also picks a random process, and makes it freeze for the same duration in
+    /// its next write, because the world's own stalls happen only between two turns of a loop.
     fn on_stall(&mut self, who: Incarnation, until: u64) {
         if let Some(port) = self.port_of(who) {
             port.borrow().note(&format!("freezes until {}", seconds(until)));

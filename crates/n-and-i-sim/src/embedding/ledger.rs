@@ -1,9 +1,12 @@
 //! Records what the loops do, and checks their writes.
 //!
-//! The kit cannot see into a user's worker, so it judges by the writes alone, as a storage with
-//! fencing would. Whenever a task's writer changes, the token must rise. An old owner that writes
-//! after its successor still has its old token, so this one rule also finds two owners.
-//! `leases.rs` finds the writes that only luck has kept from meeting a successor's.
+//! The kit cannot see inside a user's worker, so it judges a loop only by its writes, as a storage
+//! with fencing would. The rule is that the token must rise whenever a task's writer changes. This
+//! one rule also detects two owners, because an old owner that writes after its successor still has
+//! its old token.
+//!
+//! A late write that happens not to meet a write of the successor passes this check. `leases.rs`
+//! detects those.
 //!
 //! All times are true times, in nanoseconds since the run began.
 
@@ -36,8 +39,8 @@ pub(super) struct Ledger {
     interval: u64,
     tasks: Vec<Task>,
     ids: BTreeMap<Identity, usize>,
-    /// The actions of frozen processes. Such a process runs ahead of the world, so its actions wait
-    /// here until the world reaches their time.
+    /// Actions that are dated in the future. A freeze moves a process's clock ahead of the world,
+    /// so what the process does next waits here until the world has caught up.
     pending: Vec<Entry>,
     timeline: Timeline,
     finding: Option<Finding>,
@@ -230,13 +233,14 @@ impl Ledger {
 
     /// Returns whether the guarantees allow the next owner a token below that of `previous`.
     ///
-    /// Tokens come from the server's clock. So a lower token needs a clock that has stepped back,
-    /// and has not caught up by the time of the grant. The kit does not see the grant, but knows
-    /// that it came after the previous owner's last write. With partitions, the store remembers its
-    /// highest token, so it must also have lost data.
+    /// Tokens come from the server's clock. So a token can be lower only if that clock has stepped
+    /// back, and has not caught up by the time of the grant. The kit does not see the grant, but it
+    /// knows that the grant came after the previous owner's last write. With partitions, the store
+    /// remembers its highest token, so a lower token also requires that the store has lost data.
     fn may_lower_token(&self, previous: &Tenure) -> bool {
-        // A token can be ahead of the server's clock. With pairs, tokens advance in whole
-        // intervals. With partitions, each further grant in one millisecond pushes the token ahead.
+        // Allow a margin, because a token can be ahead of the server's clock. With pairs, tokens
+        // advance in whole intervals. With partitions, each further grant within the same
+        // millisecond pushes the token ahead.
         let margin = 2 * self.interval + nanos(Duration::from_secs(1));
         let was_behind = self.behind_until.is_some_and(|until| previous.until <= until + margin);
         was_behind && (self.has_lost_data || !self.has_partitions)
@@ -272,7 +276,8 @@ impl Ledger {
         }
     }
 
-    /// Adds a change of a process's state to the timeline. The group needs time to recover from it.
+    /// Adds a change of a process's state to the timeline, and records it as a disturbance from
+    /// which the group needs time to recover.
     pub(super) fn note_process(&mut self, process: usize, event: &str) {
         self.timeline.push(
             self.now,

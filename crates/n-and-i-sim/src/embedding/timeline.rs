@@ -1,14 +1,14 @@
 //! Keeps the events of a case, and selects the few that explain a failure.
 //!
-//! A storm has hundreds of events, and the latest are rarely the cause. So a failure about a task
-//! shows that task's last two writers, what has happened to those processes, and only a few other
-//! events.
+//! A period of faults has hundreds of events, and the latest ones are rarely the cause of a
+//! failure. So if a failure concerns one task, its timeline shows the task's last two writers, what
+//! has happened to those two processes, and only a few other events.
 
 use super::ledger::{Tenure, seconds};
 
-/// The most events in a failure about the whole group.
+/// The maximum number of events that a failure about the whole group shows.
 const GROUP_LINES: usize = 12;
-/// The most events per process, per task and for the group, in a failure about a task.
+/// The maximum number of events that a failure about one task shows for each [`Subject`].
 const SUBJECT_LINES: usize = 3;
 
 /// The events of a case, oldest first.

@@ -1,7 +1,8 @@
 //! Translates between the messages of a [`Worker`] and those of the simulated network.
 //!
-//! A worker numbers its lease requests and its view requests separately, while the network has one
-//! attempt id for both. So even ids stand for lease requests, and odd ids for view requests.
+//! A worker numbers its lease requests and its view requests separately, but the network has a
+//! single sequence of attempt ids for both. So lease requests get the even ids, and view requests
+//! the odd ids.
 
 use n_and_i::partitions::{self, ViewReply, ViewRequest, Worker};
 use n_and_i_core::{AttemptId, Instant};

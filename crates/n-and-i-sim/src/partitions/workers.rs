@@ -1,8 +1,9 @@
 //! Simulated processes that embed a [`Worker`], without a driver.
 //!
-//! Each process uses only what the worker offers to embedders. It learns its fencing token and its
-//! deadlines from holds, so the world checks the promises that a user's job relies on. Its consumer
-//! keeps the holds of a revocation for a while, as work that drains would.
+//! Each process uses only the worker's public interface, as a user's own loop would. It reads its
+//! fencing token and its deadlines from holds, so the simulator checks the same guarantees that a
+//! user's job relies on. When partitions are revoked, the process keeps their holds for a while, to
+//! simulate work that takes time to drain.
 
 use std::mem;
 use std::time::Duration;
@@ -18,12 +19,13 @@ use crate::process::{DRAIN, Grant, Output, PartitionLease, Process, Program, Rep
 use crate::random::Random;
 use crate::server::{Answer, Incarnation};
 
-/// A consumer's mean drain time in runs with faults, in intervals. One consumer in 150 then takes
-/// longer than the drain timeout.
+/// A consumer's mean drain time in runs with faults, in intervals. With this mean, one consumer in
+/// 150 takes longer than the drain timeout.
 const SLOW: f64 = 0.4;
 
-/// The drain timeout, in intervals. It is as long as a lease, so that it never caps the deadline of
-/// a hold on an owned partition. That deadline is then the lease's expiry.
+/// The drain timeout, in intervals. It is as long as a lease, so it never shortens the deadline of
+/// a hold on an owned partition. The process can therefore read the lease's expiry from the
+/// deadline of such a hold.
 const DRAIN_TIMEOUT: u32 = 2;
 
 /// Starts partition workers, whose consumers are modelled as a drain delay before each release.
@@ -105,7 +107,8 @@ impl PartitionWorker {
         self.lease().map_or(Output::OwnNothing(Reason::Expired), Output::Own)
     }
 
-    /// Reads the lease's deadlines from a new hold, because a renewal moves them without an output.
+    /// Reads the lease's deadlines from a new hold. This is needed because the worker emits no
+    /// output when a renewal extends them.
     fn read_deadlines(&mut self) {
         let Some(lease) = &mut self.lease else { return };
         let first = lease.partitions.iter().next();
