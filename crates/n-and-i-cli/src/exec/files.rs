@@ -28,7 +28,7 @@ impl Files {
         if let Some(path) = &ready {
             clear_ready_file(path).map_err(|error| {
                 io::Error::other(format!(
-                    "ready-file is \"{}\" ({error}), must be a file in a writable directory",
+                    "--ready-file is \"{}\" ({error}), must be a file in a writable directory",
                     path.display()
                 ))
             })?;

@@ -20,8 +20,8 @@ pub(super) fn warn(group: &Group) {
     let inherited: Vec<_> = others.iter().copied().filter(has_value).collect();
     if !inherited.is_empty() {
         let variables = inherited.join(", ");
-        let remedy = "a program that reads them may do other workers' tasks: unset them, unless an \
-            outer exec has set them";
+        let remedy = "a program that reads these variables may run other workers' tasks: unset \
+                      them, unless this exec runs inside another exec that has set them";
         tracing::warn!(variables, remedy, "program inherits variables of the other way of sharing");
     }
 }

@@ -40,7 +40,7 @@ impl Failures {
     /// attempt.
     pub(super) fn reject(&mut self, partition: i32) {
         if !mem::replace(&mut self.has_warned, true) {
-            let error = "the partition was not gained, or is already released";
+            let error = "the program has not gained this partition, or has already released it";
             tracing::warn!(partition, error, "failure report ignored");
         }
     }

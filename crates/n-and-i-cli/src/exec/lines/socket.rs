@@ -63,7 +63,9 @@ fn check_private(socket: &Path) -> io::Result<()> {
     if directory.is_dir() && directory.uid() == rustix::process::geteuid().as_raw() {
         Ok(())
     } else {
-        Err(io::Error::other("its directory was replaced, and must belong to this user"))
+        Err(io::Error::other(
+            "its directory has been replaced, and is no longer a directory that this user owns",
+        ))
     }
 }
 
@@ -101,7 +103,10 @@ async fn accept(listener: &UnixListener) -> UnixStream {
 }
 
 async fn refuse(mut connection: UnixStream, path: &str) {
-    let error = format!("{path} takes one connection for each run of the program: share the first");
+    let error = format!(
+        "{path} takes one connection for each run of the program, and the program has already \
+         connected: use that connection instead of opening another"
+    );
     let pid = connection.peer_cred().ok().and_then(|peer| peer.pid());
     tracing::error!(pid, error, "second connection refused");
     let line = format!("{}\n", serde_json::json!({ "type": "error", "message": error }));
