@@ -30,11 +30,12 @@ pub(super) enum Step {
 
 const LAST: &str =
     "is the last worker in service, so draining it stops all work. Use --force to do that";
-const NO_ROOM: &str = "is needed, because the other workers' limits leave no room for all partitions. Start another \
-                       worker first, or use --force";
+const NO_ROOM: &str = "cannot be drained, because the other workers' partition limits would leave \
+    some partitions without an owner. Start another worker first, or use --force";
 const IGNORED: &str = "renews its lease but ignores the command. If the group has moved, \
-    run the command at its new location. If the worker runs an early 0.1.0, stop or upgrade it \
-    instead. See docs/operations/reconfiguring.md and docs/operations/upgrading.md";
+    run the command at its new location. If the worker runs an early build of n-and-i 0.1.0, \
+    stop or upgrade the worker instead. See docs/operations/reconfiguring.md and \
+    docs/operations/upgrading.md";
 const PENDING: &str = "has not obeyed yet";
 const GONE: &str = "has left the group or was evicted before it obeyed";
 const OVERRIDDEN: &str = "has since received the opposite command";

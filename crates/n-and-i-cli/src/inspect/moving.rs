@@ -42,9 +42,10 @@ impl fmt::Display for Move {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (workers, activity) = match *self {
             Self::Waiting { workers } => (workers, "waiting for the workers here to stop"),
-            Self::Guarding { workers, refuses_old_workers: true } => {
-                (workers, "keeping old workers out; keep moved-from, and stop those workers first")
-            }
+            Self::Guarding { workers, refuses_old_workers: true } => (
+                workers,
+                "keeping old workers out; stop the old workers before you remove moved-from",
+            ),
             // An old worker that is frozen or cut off is invisible to the store, so the user must
             // still check that all of them have exited.
             Self::Guarding { workers, refuses_old_workers: false } => (

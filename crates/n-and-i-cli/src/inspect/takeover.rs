@@ -44,8 +44,8 @@ pub(super) fn longest_wait_seconds(old: Terms, new: Terms) -> u64 {
 pub(super) fn describe_wait(old: Terms, new: Terms) -> String {
     let seconds = longest_wait_seconds(old, new);
     format!(
-        "Once the group's last worker is gone, workers with {new} take over within {seconds} s. A restart begins \
-         their wait again. {WAY_OUT}"
+        "Once the group's last worker is gone, workers with {new} take over within {seconds} s. \
+         Restarting them can begin that wait again. {WAY_OUT}"
     )
 }
 

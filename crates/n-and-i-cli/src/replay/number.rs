@@ -18,9 +18,11 @@ pub(super) fn parse(cell: &str, mark: Option<char>) -> Result<f64, String> {
     }
     let decimal = mark.unwrap_or('.');
     match parse_with(cell, decimal) {
-        Some(_) if mark.is_none() && cell.contains(['.', ',']) => {
-            Err("which is ambiguous: save it without thousands separators, or with other than three decimals".to_owned())
-        }
+        Some(_) if mark.is_none() && cell.contains(['.', ',']) => Err(
+            "which is ambiguous, because the separator may mark thousands or decimals: save the \
+             file without thousands separators, or with more or fewer than three decimal places"
+                .to_owned(),
+        ),
         Some(load) if (0.0..=1e30).contains(&load) => Ok(load),
         _ => Err(format!("must be a number from 0 to 1e30, such as 12 or 0{decimal}5")),
     }

@@ -9,11 +9,12 @@ use super::{Leases, address, granted_millis, name};
 use crate::inspect::finding::Finding;
 use crate::inspect::group::format_names;
 
-const REMEDY: &str = "give each worker an address at which others reach only that worker, such as its pod's IP \
-    address and port (with_address, or --address)";
-const UNREACHABLE_REMEDY: &str = "check that the address is like 10.0.0.7:80 or [fd00::7]:80 (https:// needs a \
-    client for it), that the worker's server listens there, and that no firewall or network policy blocks it. Until \
-    then, drain the worker (n-and-i drain)";
+const REMEDY: &str = "give each worker an address that leads to that worker and no other, such as \
+    its pod's IP address and port. Set it with with_address, or with --address";
+const UNREACHABLE_REMEDY: &str = "check that the address has a form like 10.0.0.7:80 or \
+    [fd00::7]:80, that the worker's server listens there, and that no firewall or network policy \
+    blocks it. For an https:// address, the forwarding workers need an HTTP client that supports \
+    TLS. Until the problem is fixed, take the worker out of service with n-and-i drain";
 
 /// For how many intervals no partition must have been granted before a missing address is reported.
 ///
@@ -80,8 +81,8 @@ fn unreachable_finding(unreachable: &UnreachableAddress<'_>) -> Finding {
     let owner = name(unreachable.worker);
     let reporters = format_names(unreachable.reporters.iter().copied().map(name).collect());
     let problem = format!(
-        "the address {address:?} of {owner} is unreachable from {reporters}: the worker renews and \
-         keeps its partitions, but requests that are forwarded to it fail"
+        "the address {address:?} of {owner} is unreachable from {reporters}: the worker renews its \
+         lease and keeps its partitions, but requests that are forwarded to it fail"
     );
     Finding::new(problem, UNREACHABLE_REMEDY)
 }

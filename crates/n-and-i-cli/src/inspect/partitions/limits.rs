@@ -18,11 +18,12 @@ impl Leases {
         Some(match capacity.filter(|capacity| *capacity < total.into()) {
             Some(capacity) => Finding::new(
                 format!("{problem}: the workers' limits leave room for {capacity} of {total}"),
-                "start more workers, or raise their max partitions",
+                "start more workers, or raise their limits (with_max_partitions, or --max-partitions)",
             ),
             None => Finding::new(
-                format!("{problem}: a worker's limit is below its share by count"),
-                "give all workers the same max partitions, or turn on load balancing, which uses the room of the others",
+                format!("{problem}: a worker's limit is below its equal share of the partitions"),
+                "give all workers the same limit (with_max_partitions, or --max-partitions), or \
+                 turn on load balancing, which gives the remaining partitions to workers with room",
             ),
         })
     }

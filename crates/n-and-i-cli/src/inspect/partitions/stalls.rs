@@ -113,7 +113,8 @@ impl Leases {
         let seconds = self.seconds(10 * UNOWNED_INTERVALS);
         Some(Finding::new(
             format!("no worker has taken {partitions} for over {seconds} s"),
-            "read the workers' logs: they may keep restarting, or fail to publish a plan",
+            "read the workers' logs. The workers may be restarting repeatedly, or failing to \
+             publish a load-balancing plan",
         ))
     }
 

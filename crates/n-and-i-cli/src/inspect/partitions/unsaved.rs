@@ -21,10 +21,10 @@ impl Leases {
             let name = name(worker);
             let surplus = self.surplus(worker);
             Finding::new(
-                format!("{name} has {surplus} more than its share of partitions, and running work that reports failures"),
-                "read that worker's log: the work may have failed earlier, and only be slow to drain. \
-                If saves are failing, repair the storage first: a rebalance waits for partitions whose saves fail, \
-                but a drain or a stop loses their unsaved state",
+                format!("{name} has {surplus} more than its share of partitions, and some of its running work reports failures"),
+                "read that worker's log to find the cause. The work may have failed earlier, and only be slow to drain. \
+                 If saves are failing, repair the storage before you drain or stop the worker: a rebalance waits for \
+                 partitions whose saves fail, but a drain or a stop loses their unsaved state",
             )
         })
     }

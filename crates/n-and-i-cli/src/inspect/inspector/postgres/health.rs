@@ -31,20 +31,20 @@ impl Health {
         let mut found = Vec::new();
         if self.is_read_only {
             found.push(Finding::new(
-                "default_transaction_read_only is on, as on a server that is fenced for a cut-over",
-                "point all workers at the new primary; if this is the primary, turn the setting off",
+                "default_transaction_read_only is on: this server may have been fenced for a cut-over",
+                "point all workers at the new primary. If this server is the primary, turn the setting off",
             ));
         }
         if self.lacks_standby {
             found.push(Finding::new(
-                "no synchronous standby is connected: commits that wait for one keep their locks",
+                "no synchronous standby is connected: a commit that needs one waits, and keeps its locks meanwhile",
                 "bring the standby back. Clearing synchronous_standby_names and reloading the configuration also helps, \
                  but a failover can then lose commits",
             ));
         }
         found.extend(self.stuck_commits.iter().map(|pid| Finding::new(
             format!("process {pid} holds locks on the lease tables while it waits for a standby (SyncRep)"),
-            format!("bring the standby back, or SELECT pg_cancel_backend({pid})"),
+            format!("bring the standby back, or cancel the wait with SELECT pg_cancel_backend({pid})"),
         )));
         if let Some(first) = self.forbidden_routines.chunks(3).next() {
             let more = if self.forbidden_routines.len() > first.len() { " and others" } else { "" };
@@ -59,12 +59,13 @@ impl Health {
         {
             found.push(Finding::new(
                 format!("the schema is outdated: its functions have revision {installed} instead of {expected}"),
-                "as the owner of the schema n_and_i, start a current worker or run PostgresRegistry::SCHEMA",
+                "upgrade it as the database user that owns the schema n_and_i: either start a \
+                 worker of the current release as that user, or run the SQL in PostgresRegistry::SCHEMA",
             ));
         }
         found.extend(self.tables_without_key.iter().map(|table| Finding::new(
-            format!("n_and_i.{table} has no primary key, as after an incomplete restore"),
-            "let the restore finish; if it has, DROP SCHEMA n_and_i CASCADE and install the schema again",
+            format!("n_and_i.{table} has no primary key: a restore from a dump may be incomplete"),
+            "let the restore finish. If it has already finished, run DROP SCHEMA n_and_i CASCADE and install the schema again",
         )));
         found
     }

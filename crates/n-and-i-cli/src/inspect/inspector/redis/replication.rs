@@ -105,7 +105,7 @@ pub(super) async fn read(
         notes.push(SETTINGS_UNCHECKED.to_owned());
     }
     if !is_cluster && replication.sentinels.is_empty() {
-        notes.push("how soon a failover starts: that needs a redis+sentinel:// URL".to_owned());
+        notes.push("how soon a failover starts: use a redis+sentinel:// URL to check".to_owned());
     }
     notes.push(REPLICAS_UNCHECKED.to_owned());
     Ok(replication)
