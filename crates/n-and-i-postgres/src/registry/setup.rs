@@ -59,8 +59,8 @@ pub(super) async fn inspect(connection: &mut PgConnection) -> Result<bool, Conne
 /// Upgrades outdated functions. A permanent refusal is only a warning, because the old functions
 /// still serve requests. Returns whether the functions are current now.
 async fn upgrade(connection: &mut PgConnection) -> Result<bool, ConnectError> {
-    const REMEDY: &str =
-        "as the owner of the schema n_and_i, run the field `sql` or PostgresRegistry::SCHEMA";
+    const REMEDY: &str = "as the owner of the schema n_and_i, run the SQL in this warning's `sql` field, \
+        which is the text of PostgresRegistry::SCHEMA";
     let outdated = schema::outdated_revision(connection).await.map_err(ConnectError::refused)?;
     let Some(installed) = outdated else { return Ok(true) };
     let Err(source) = schema::upgrade(connection).await else { return Ok(true) };

@@ -37,7 +37,7 @@ const NO_AUTHENTICATION: Treatment = Limited {
 const AT_MOST_PREFERRED: Treatment = Limited {
     scope: Scope::All,
     accepted: &["disable", "prefer"],
-    problem: "must be disable or prefer, because sqlx does not support it: change it to prefer",
+    problem: "must be disable or prefer, because sqlx does not support this feature: change it to prefer",
 };
 
 pub(super) const PARAMETERS: &[Parameter] = &[
@@ -56,7 +56,7 @@ pub(super) const PARAMETERS: &[Parameter] = &[
         Limited {
             scope: Scope::All,
             accepted: &["any", "read-write", "primary", "prefer-standby"],
-            problem: "must be any, read-write, primary or prefer-standby, because workers write: remove it",
+            problem: "must be any, read-write, primary or prefer-standby, because workers need a writable server: remove it",
         },
     ),
     with_variable(
@@ -132,7 +132,7 @@ pub(super) const PARAMETERS: &[Parameter] = &[
         Limited {
             scope: Scope::Tls,
             accepted: &["TLSv1", "TLSv1.1", "TLSv1.2"],
-            problem: "must be TLSv1.2 or lower, because sqlx cannot rule out TLSv1.2: remove it, and set the minimum on the server",
+            problem: "must be TLSv1.2 or lower, because sqlx cannot enforce a higher minimum: remove it, and set the minimum on the server",
         },
     ),
     with_variable(

@@ -70,7 +70,7 @@ fn find_entry(
         let Some((name, value)) = line.split_once('=').filter(|&(name, _)| is_allowed(name)) else {
             // The line may hold a password, so the error has only its number.
             return Err(service.refuse(&format!(
-                "has an unusable line {number} in {}: write parameter=value, with a parameter of \
+                "names a service with an invalid line {number} in {}: write parameter=value, with a parameter of \
                 libpq and no spaces around =. LDAP and nested services are not supported",
                 path.display()
             )));
