@@ -6,8 +6,8 @@ use http::uri::{PathAndQuery, Scheme};
 use crate::error::ForwardError;
 
 const FORMS: &str = "like `10.0.0.7:8080` or `https://rooms-0.rooms:8443`";
-const PLAIN: &str =
-    "plain HTTP, unless the layer has a client for it: see `ForwardLayer::with_client`";
+const PLAIN: &str = "a plain HTTP address, because other schemes need a custom client: \
+                     see `ForwardLayer::with_client`";
 
 /// Returns a URI that points to `address`, and has the path and query of `original`. If `is_plain`
 /// is set, the client only speaks plain HTTP, so any other scheme is an error.

@@ -47,7 +47,10 @@ pub enum ForwardError {
     /// The request was refused, and could not be retried because its body exceeded the [replay
     /// limit](crate::ForwardLayer::with_replay_limit). The request did not run, and the status
     /// is 503.
-    #[error("the request was refused, and its body is over the {limit} bytes kept for a retry")]
+    #[error(
+        "the request was refused and cannot be retried, because its body is over the {limit} bytes \
+         that the layer keeps for a retry: see `ForwardLayer::with_replay_limit`"
+    )]
     NotReplayable {
         /// The layer's replay limit, in bytes.
         limit: usize,
@@ -118,11 +121,12 @@ pub enum Miss {
     /// The partition's state is still being loaded, or the registry has not yet said who the owner
     /// is.
     #[error(
-        "the partition's state or its owner is still being loaded, or its task never calls `serve`"
+        "the partition's state is still loading, its owner is not known yet, or the closure passed \
+         to `run_each` never calls `serve`"
     )]
     Loading,
     /// The owner has published no address.
-    #[error("the owner has no address: give each worker one with `Config::with_address`")]
+    #[error("the owner has published no address: set one with `Config::with_address`")]
     NoAddress,
     /// The connection to the owner could not be established.
     #[error("cannot connect to the owner")]
@@ -145,8 +149,8 @@ pub enum Miss {
     /// [`KeyedState::serve`](n_and_i::KeyedState::serve) on the `KeyedState` that was passed to its
     /// layer.
     #[error(
-        "the owner does not serve its state: the task of `run_each` must call `KeyedState::serve` \
-         on the state that the layer was given"
+        "the owner is not serving its `KeyedState`: the closure passed to `run_each` must call \
+         `KeyedState::serve` on the same state that was passed to the layer"
     )]
     NotServed,
 }

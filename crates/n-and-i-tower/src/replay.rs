@@ -154,7 +154,7 @@ impl http_body::Body for Reader {
             Some(mut shared) => shared.poll_frame(cx),
             // A later attempt has taken over the body, so end this reader with an error. If it
             // ended normally, the receiver would mistake the partial body for a complete one.
-            None => Poll::Ready(Some(Err("the request was sent again".into()))),
+            None => Poll::Ready(Some(Err("this attempt was abandoned for a retry".into()))),
         }
     }
 

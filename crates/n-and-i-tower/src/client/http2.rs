@@ -165,7 +165,7 @@ impl Connection {
         match timeout(HANDSHAKE_TIMEOUT, established).await {
             Ok(Ok(())) => task.detach(),
             Ok(Err(_)) => {
-                let reason = "the server closed the connection before its HTTP/2 settings";
+                let reason = "the server closed the connection before sending its HTTP/2 settings";
                 return Err(ConnectError::new(io::Error::new(
                     ErrorKind::ConnectionRefused,
                     reason,
