@@ -115,7 +115,7 @@ fn run(millions: f64, way: Option<&str>) -> Result<(), String> {
         None => vec![pairs, partitions],
         Some("pairs") => vec![pairs],
         Some("partitions") => vec![partitions],
-        Some(other) => return Err(format!("the way is {other:?}, must be pairs or partitions")),
+        Some(other) => return Err(format!("the mode is {other:?}, must be pairs or partitions")),
     };
     let (mut faults, mut total, start) = (BTreeMap::new(), 0, Instant::now());
     for plan in &plans {

@@ -92,7 +92,7 @@ impl Drain {
 
     fn fail(&self, ledger: &mut Ledger) {
         let description = format!(
-            "a move is not prompt: a drained worker kept partition {} until its drain timeout of {}, \
+            "a move is too slow: a drained worker kept partition {} until its drain timeout of {}, \
              because a hold did not end",
             self.kept,
             seconds(self.timeout)
