@@ -67,7 +67,7 @@ async fn an_unusable_table_is_refused_with_the_remedy() {
     let database = Database::new();
     let pool = database.pool(1);
     for (definition, cause) in [
-        ("TABLE t (id bigint PRIMARY KEY)", "it has (), and it must be \"t\" (key bigint"),
+        ("TABLE t (id bigint PRIMARY KEY)", "it has (). The layout must be \"t\" (key bigint"),
         ("TABLE t (key text PRIMARY KEY, version bigint, value json)", "it has (key text, "),
         ("TABLE t (key bigint, version bigint, value json)", "must be its primary key"),
         ("UNLOGGED TABLE t (key bigint PRIMARY KEY, version bigint, value json)", "unlogged"),

@@ -92,6 +92,6 @@ fn a_refused_old_worker_must_stop_before_the_second_step_of_a_move() {
         assert!(remedy.starts_with("stop them before you deploy without moved-from"), "{remedy}");
         assert_eq!(seen["move"], json!({ "phase": "guarding", "workers": 1 }));
         let (_, text) = look(&url, &[]);
-        assert!(text.contains("stop those workers first") && !text.contains(SECOND_STEP), "{text}");
+        assert!(text.contains("stop the old workers") && !text.contains(SECOND_STEP), "{text}");
     }
 }
