@@ -66,8 +66,8 @@ pub(super) struct Notices<'a> {
     socket: WriteHalf<'a>,
     /// The notice that was sent last, which is kept to avoid sending duplicates.
     last_sent: Notice,
-    /// Whether, during the current run, a reported deadline has ever passed before the next one was
-    /// reported. If so, the parent may have killed the program.
+    /// Whether, at any point in the current run, the deadline known to the parent passed before
+    /// this process had reported a new one. If so, the parent may have killed the program.
     was_overdue: bool,
 }
 

@@ -90,9 +90,10 @@ impl Readiness {
     /// Returns whether the program keeps crashing, after telling the health tracker whether the
     /// worker is idle.
     fn is_failing(&self, status: &Status) -> bool {
-        // An idle worker eventually counts as recovered. A worker also has no work during an outage
-        // of the store, and while its program is disconnected, but neither case counts as idle.
-        // Otherwise a broken release would become ready, and would replace an old pod.
+        // An idle worker eventually counts as recovered, so be strict about what counts as idle. A
+        // worker that has no work because its store is down, or because its program is
+        // disconnected, does not count. Otherwise a broken release would become ready, and would
+        // replace an old pod.
         let is_idle = matches!(status.state, WorkerState::Idle | WorkerState::Drained)
             && !self.is_program_away.get();
         let now = boot_time();

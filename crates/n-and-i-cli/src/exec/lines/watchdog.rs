@@ -2,8 +2,8 @@
 //!
 //! The watchdog is there to keep work going, and exclusivity does not depend on it. That is why its
 //! timeout is not part of the [machine's deadline](super::machine::Machine::deadline). The
-//! supervisor enforces that deadline even while this process is paused, and so cannot read `alive`
-//! messages.
+//! supervisor enforces that deadline even while this process is paused. A paused process cannot
+//! read `alive` messages, so the supervisor would kill a program that has sent them on time.
 
 use std::time::Duration;
 
