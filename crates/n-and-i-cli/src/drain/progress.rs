@@ -44,7 +44,7 @@ const OVERRIDDEN: &str = "has since received the opposite command";
 pub(super) struct Progress {
     worker: WorkerId,
     action: Action,
-    /// The stamp of the stored command.
+    /// The stamp (the id) that the store gave our command, once it has accepted the command.
     sent: Option<u64>,
     has_obeyed: bool,
     /// The time since which every view has shown the worker renewing its lease, although it should
@@ -68,9 +68,10 @@ impl Progress {
 
     /// Records that the request of [`Step::Send`] was accepted.
     pub(super) const fn accepted(&mut self, stamp: u64) {
-        // The command is sent again if the store has lost its data. A worker that had already
-        // drained is then a member again while it claims its partitions. Reset `has_obeyed`, so
-        // that this is not mistaken for an opposite command from someone else.
+        // This may be a command that we have sent again after the store lost its data. In that
+        // case, a worker that had already drained appears as a member again while it reclaims its
+        // partitions. Reset `has_obeyed`, or we would conclude that someone else has resumed the
+        // worker.
         self.sent = Some(stamp);
         self.has_obeyed = false;
     }
@@ -206,8 +207,8 @@ fn is_in_service(worker: &WorkerView) -> bool {
     matches!(worker.phase, Phase::Member | Phase::Standby)
 }
 
-/// Returns whether the group has kept sending requests for so long since the command was stored
-/// that any worker with a live lease must have received the command.
+/// Returns whether any worker with a live lease must have received the command by now. That is the
+/// case once the group's latest request is more than three intervals newer than the command.
 fn is_overdue(view: &View, command: Command) -> bool {
     is_active_after(view, command.stamp, 3)
 }

@@ -1,9 +1,10 @@
 //! Recognizes, at a group's old location, that the group is moving or has moved.
 //!
 //! New workers that are configured with `moved_from` also join a *guard* group at the old location.
-//! The guard has one partition, and its interval is 1 ms longer than the workers' own. Its terms
-//! conflict with those of the old group, so the store refuses the guard while the old workers are
-//! running. Once the guard has taken over, the store refuses the old workers.
+//! The guard has one partition, and its interval is 1 ms longer than the workers' own. These
+//! parameters (its *terms*) conflict with those of the old group, so the store refuses the guard
+//! while the old workers are running. Once the guard has taken over, the store refuses the old
+//! workers.
 
 use std::fmt;
 

@@ -27,8 +27,8 @@ pub(super) use self::symptoms::Symptoms;
 pub(super) struct Leases {
     view: View,
     summary: Summary,
-    /// Whether some worker was marked as silent on suspicion alone. Its latest request may then be
-    /// less than an interval old.
+    /// Whether some worker was marked as silent only because of the early estimate in [`silence`].
+    /// That worker may in fact have sent a request less than an interval ago.
     has_early_suspect: bool,
 }
 
@@ -105,8 +105,8 @@ impl Leases {
         }
     }
 
-    /// Returns the numbers of the recent closed intervals in which the group must already have had
-    /// its current size. We can infer that size because no partition has moved since then.
+    /// Returns the numbers of the recent closed intervals in which the group is known to have had
+    /// its current size. These are the intervals since a partition last moved.
     pub(super) fn same_since(&self) -> Vec<u64> {
         let open = self.now() / self.micros();
         let size = self.size();

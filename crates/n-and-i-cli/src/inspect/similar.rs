@@ -4,7 +4,6 @@ use n_and_i::Group;
 
 use crate::inspect::name::GroupName;
 
-/// Keeps the list short.
 const MAX_SUGGESTIONS: usize = 3;
 /// The lowest Jaro-Winkler similarity, from 0 to 1, at which a name is suggested.
 const MIN_SIMILARITY: f64 = 0.85;

@@ -34,8 +34,9 @@ pub(super) fn longest_wait_seconds(old: Terms, new: Terms) -> u64 {
         (None, None) => (3 + 1 + 2) * old_interval + old_interval / 8,
         (Some(_), None) => (7 + 1 + 2) * old_interval + old_interval / 8,
     };
-    // Add some of the new workers' own intervals, because they notice each of those steps only with
-    // their next request. Workers with pairs must then also agree on how many of them there are.
+    // Add a few of the new workers' own intervals, because they notice the end of each wait above
+    // only with their next request. Workers with pairs must then also agree on the size of their
+    // group.
     let new_intervals = if new.partitions().is_some() { 2 } else { 5 };
     (for_old_group + new_intervals * new_interval).div_ceil(1_000)
 }
@@ -52,9 +53,9 @@ pub(super) fn describe_wait(old: Terms, new: Terms) -> String {
 /// Returns a note on the wait if the group's interval is so long that the user will probably want
 /// to shorten it.
 ///
-/// The note is shown in advance, because a finding about refused workers would come too late, or
-/// not at all. The store does not record a refused worker that uses pairs while the group uses
-/// partitions, or the other way round.
+/// The note is shown even if no worker has been refused yet, because a finding about refused
+/// workers would come too late. There may also be no such finding at all: the store does not record
+/// a refused worker that uses pairs while the group uses partitions, or the other way round.
 pub(super) fn long_interval_note(terms: Terms) -> Option<String> {
     if Duration::from_millis(terms.interval_millis()) <= LONGEST_USUAL_INTERVAL {
         return None;

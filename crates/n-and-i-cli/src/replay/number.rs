@@ -1,7 +1,7 @@
 //! Numbers with a decimal point or comma, and optional thousands separators.
 
-/// Returns the file's decimal mark (point or comma) if this cell reveals it, by being a valid
-/// number with only one of the two.
+/// Returns the decimal mark (point or comma) that this cell must be using. Returns `None` if the
+/// cell is a valid number with either mark, or with neither.
 pub(super) fn decimal_mark(cell: &str) -> Option<char> {
     cell.find(['.', ','])?;
     match (parse_with(cell, '.'), parse_with(cell, ',')) {

@@ -16,7 +16,7 @@ const UNREACHABLE_REMEDY: &str = "check that the address has a form like 10.0.0.
     blocks it. For an https:// address, the forwarding workers need an HTTP client that supports \
     TLS. Until the problem is fixed, take the worker out of service with n-and-i drain";
 
-/// For how many intervals no partition must have been granted before a missing address is reported.
+/// A missing address is reported only after this many intervals in which no partition was granted.
 ///
 /// During a rollout that introduces addresses, it is normal that only some workers have one. Each
 /// step of a rollout grants partitions, so this delay prevents a false alarm.

@@ -1,11 +1,13 @@
 //! Finds silent workers on Redis, that is, workers that have sent no request for an interval.
 //!
-//! Redis does not store the time of each worker's latest request. It only numbers its answers, so
-//! silence must be estimated from how many answers the other workers have received since.
+//! Redis does not store the time of each worker's latest request. It only stores the sequence
+//! number of its latest answer to each worker. So a worker's silence must be estimated from how
+//! many answers the other workers have received since that one.
 //!
 //! The library makes that estimate from a single view, so it must assume that all other workers
-//! send requests as often as they can. They send far fewer if they have weights, are drained or
-//! have also crashed. A crashed worker is then evicted before the library considers it silent.
+//! send requests as often as they can. But workers send far fewer requests if they have weights,
+//! are drained or have also crashed. The estimate is then so low that a crashed worker is evicted
+//! before the library considers it silent.
 //!
 //! `inspect` can do better, because it takes several snapshots. It suspects a worker early, and
 //! drops the suspicion as soon as the worker's answer number changes. From then on, it measures the
@@ -86,10 +88,10 @@ impl Silence {
 /// Returns the highest answer number that is so old that its worker is suspected of being silent.
 ///
 /// Redis numbers its answers to all workers in one sequence. Suppose that `k` other workers have
-/// been answered since some worker's latest answer. While no partition moves, those `k` workers use
-/// at most `STABLE_REQUEST_RATE * k` numbers per interval. So if the worker's number is further
-/// behind the newest one than that, it has probably sent nothing for an interval. Any worker with a
-/// lower number has been silent for even longer.
+/// been answered since worker A's latest answer. While no partition moves, those workers get at
+/// most `STABLE_REQUEST_RATE * k` answers per interval. So if more answers than that have followed
+/// A's, then A has probably sent nothing for an interval. Any worker whose number is lower than A's
+/// has been silent for even longer.
 fn latest_suspect(numbers: &AnswerNumbers) -> Option<u64> {
     let mut numbers: Vec<_> = numbers.values().copied().collect();
     numbers.sort_unstable_by_key(|&number| Reverse(number));

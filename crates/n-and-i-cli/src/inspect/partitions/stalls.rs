@@ -11,8 +11,9 @@ use crate::inspect::group::{format_count, format_names};
 /// The longest time from a crashed worker's last request until its partitions are free, in tenths
 /// of an interval.
 ///
-/// A lease lasts two intervals. The rest is the delay of two requests by the surviving workers:
-/// they start timing the lease with their next request, and report its expiry with a later one.
+/// A lease lasts two intervals. The remainder allows for two requests by the surviving workers:
+/// with the first, they start timing the crashed worker's lease, and with the second, they report
+/// that it has expired.
 const EVICTION_TENTHS: u64 = 26;
 
 impl Leases {
