@@ -37,8 +37,10 @@ impl Handle {
         self.hub.record_unreachable(peer);
     }
 
-    /// Records that a peer has answered at its address, even with an error or a refusal of the key.
-    /// That clears the peer's [failed attempts](Self::record_unreachable), and any warning about
+    /// Records that a peer has answered at its address. Any response from that peer counts, even an
+    /// error or a refusal to serve the key.
+    ///
+    /// This clears the peer's [failed attempts](Self::record_unreachable), and any warning about
     /// them.
     ///
     /// Call this for every response. It is cheap: unless an attempt has failed recently, it only

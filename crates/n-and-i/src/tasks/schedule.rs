@@ -262,8 +262,8 @@ impl LoadSchedule {
             self.suspects.push(partitions);
         }
         // If a round became due during this call, it would retry the failed partitions at once.
-        // Reset its start time, so that it waits for the backoff below. Do that only if the
-        // previous call succeeded. Otherwise a stream of failing requests would postpone the round
+        // Clear `due`, so that the round waits for the backoff below. Do that only if the previous
+        // call succeeded, because otherwise a stream of failing requests would postpone the round
         // forever.
         if follows_success && self.due <= now {
             self.due = NEVER;
