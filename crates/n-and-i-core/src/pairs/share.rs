@@ -55,9 +55,10 @@ impl fmt::Debug for Pair {
 /// equal.
 ///
 /// Using the intersection keeps tasks exclusive while the group changes. Workers learn their new
-/// pairs at different times, but of any two workers with a lease, one is at most one interval
-/// behind the other. So their shares each include a pair from the same interval. The pairs of one
-/// interval never overlap, and therefore neither do the two shares.
+/// pairs at different times, but any two workers with a lease are at most one interval apart. Each
+/// share is based on two consecutive intervals, so the two workers' shares have at least one
+/// interval in common. The pairs of that interval never overlap, and therefore neither do the two
+/// shares.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Share {
     pairs: [Pair; 2],

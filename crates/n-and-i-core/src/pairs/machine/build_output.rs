@@ -14,15 +14,17 @@ use crate::pairs::output::{Diagnostic, Output};
 
 impl Machine {
     /// Builds the output of this kind, or returns `None` if a later input made it obsolete.
-    // This saves instructions. If it were inlined into the loop of `poll_output`, the compiler
-    // would hoist the work of all match arms out of that loop, and do it on every poll.
+    // `inline(never)` saves instructions. If this function were inlined into the loop of
+    // `poll_output`, the compiler would hoist the work of all match arms out of that loop, and do
+    // it on every poll.
     #[inline(never)]
     pub(super) fn build_output(&mut self, kind: OutputKind) -> Option<Output> {
         let report = match kind {
             OutputKind::Ownership => {
                 let output = self.outbox.ownership_output(self.lease())?;
-                // Remember that this `Expire` starts a drain outside a shutdown. If a shutdown
-                // follows, it must know that a call of `handle_drained` may refer to this drain.
+                // Unless a shutdown caused this `Expire`, record that the caller now has jobs to
+                // drain. If a shutdown follows, the caller's next `handle_drained` may refer to
+                // these jobs instead of the ones that the shutdown revoked.
                 if matches!(output, Output::Expire(_)) && !self.hand_offs.has_revoked() {
                     self.ownership.open_drain();
                 }
