@@ -196,9 +196,10 @@ impl Guard {
     /// random id.**
     ///
     /// The worker's own id is unsuitable with pairs, because a successor inherits its predecessor's
-    /// id in a [hand-off](crate::Machine::handle_hand_off). Each guard numbers its requests from
-    /// the start, so the old registry would refuse the requests of the successor's guard as stale.
-    /// The successor would then be blocked for as long as its predecessor had been running.
+    /// id in a [hand-off](crate::Machine::handle_hand_off). Both guards would then have the same
+    /// id. A new guard's request numbers start over, so the old registry would refuse its requests
+    /// as stale until its numbers passed those of the earlier guard. The successor would be blocked
+    /// for as long as its predecessor had been running.
     pub fn new(worker: WorkerId, terms: Terms, now: Instant) -> Self {
         Self {
             terms,
@@ -307,11 +308,12 @@ impl Guard {
     /// would only block other workers.
     fn steps_aside(&self, request: &Request) -> bool {
         // The new registry has refused this worker, because a group with other terms runs there.
-        // That group's guards may also have other terms than this guard, which would then keep them
-        // out of the old registry.
+        // That group may be moving too, with guards whose terms differ from this guard's. If this
+        // guard kept renewing, the old registry would refuse those guards.
         let is_refused = self.is_refused && holds_nothing(request);
-        // If other workers are being refused under the old name, the move may be being rolled back.
-        // A drained worker does no work, so its guard must not block them.
+        // If the old registry is refusing other workers, they may be old workers that were
+        // restarted to roll the move back. A drained worker does no work, so its guard must not
+        // block them.
         let is_drained = request.is_drained && request.says == Says::Leaves && self.is_unassigned;
         is_refused || (is_drained && self.membership.is_contested())
     }

@@ -35,9 +35,10 @@ impl Pace {
         // has a request in flight for only a fifth of the time.
         let for_registry = self.round_trips.shorter().saturating_mul(4);
         // Within a quarter of an interval, every owner has learned of a change and revoked its
-        // partitions. If we have waited more than twice that, there is another cause, such as a
-        // long job, and the wait may go on. So back off to an eighth of the time waited beyond that
-        // point, which adds little to the delay that requests already have.
+        // partitions. So if we have waited for more than half an interval, something else is
+        // holding up the move, such as a long job, and the wait may go on. From then on, back off:
+        // pause for an eighth of the additional time that we have waited. That is little compared
+        // with how long the requests have been delayed already.
         let backoff = self.waited.saturating_sub(self.interval / 2) / 8;
         shortest.max(for_group).max(for_registry).max(backoff).min(usual)
     }

@@ -17,7 +17,8 @@ pub enum Location {
 /// A state machine that decides which registry lists the real owners during a move.
 ///
 /// The new registry already assigns partitions to the new workers while they wait for the old group
-/// to end. Until they take over, its view therefore names the wrong owners.
+/// to end. So until the new workers take over, the new registry's view lists them as the owners,
+/// although the old workers are still doing the work.
 ///
 /// Send each view request for an owner lookup to the old registry first, and pass the reply to
 /// [`locate`](Self::locate). Send all other view requests, such as those for load balancing,
@@ -62,13 +63,13 @@ impl Locator {
             Some(ViewReply::Version(version)) => match self.latest {
                 Some((known, occupant)) if known == *version => occupant,
                 // The version has changed, and only the full view can show who uses the name now.
-                // Give the reader the old registry's version. The reader does not know that
-                // version, so it will ask for the view.
+                // So pass on the old registry's reply. The reader will see a version that it does
+                // not know, and will then ask for the full view.
                 _ => return Location::Old,
             },
-            // The old registry replies with changes only if it recognises the reader's era, so the
-            // reader's cached owners came from there. If the old group has ended, the reader will
-            // see that in the changes, and ask for the whole view.
+            // The old registry replies with changes only if the request names its era. So the
+            // reader's cached view must have come from the old registry. If the old group has
+            // ended, the reader will see that in the changes, and ask for the whole view.
             Some(ViewReply::Changes { .. }) => return Location::Old,
             _ => Occupant::Nobody,
         };
@@ -104,7 +105,7 @@ impl Occupant {
 /// Returns whether a view lists guards instead of real owners. `own_interval_millis` is the
 /// interval that the reader is configured with.
 ///
-/// The store does not mark guards, so they are recognized by their parameters: one partition, and
+/// The store does not mark guards, so they are recognised by their parameters: one partition, and
 /// an interval 1 ms longer than the new group's.
 ///
 /// The reader may not know the new group's interval, because a move can change it. We assume that

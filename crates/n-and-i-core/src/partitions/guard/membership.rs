@@ -106,9 +106,10 @@ impl GuardMembership {
     /// Returns when to ask again, if the old group has stopped renewing and can be taken over
     /// within a sixteenth of an interval.
     ///
-    /// Waiting for the worker's next request could take too long, because a worker with pairs
-    /// renews its guard only once per interval. If the old group's data has expired by then, the
-    /// guard cannot tell that from data loss, and must wait two more intervals.
+    /// Without this extra request, the guard would next be renewed with the worker's next request,
+    /// which with pairs can be a whole interval away. By then, the old registry may have deleted
+    /// the old group's data as expired. The guard cannot tell that from data loss, so it would have
+    /// to wait two more intervals.
     pub(super) fn imminent_takeover(&self, now: Instant) -> Option<Instant> {
         // A refusal clears `era`. If it is set, the guard was not refused, so there is no old group
         // to take over from.

@@ -43,10 +43,13 @@ pub(super) fn rewrite(request: &mut Request, terms: Terms, is_settled: bool) {
 /// assignment can stay as it is.
 pub(super) fn withhold(answer: &mut Answer) -> bool {
     let Answer::Renewed(renewed) = answer else { return false };
-    // A registry never answers with revision 0. So if the revision is already 0, an inner guard has
-    // withheld the assignment, because the new registry is itself the target of another unfinished
-    // move. That guard recognises a worker that holds nothing by revision 0 in its requests. But
-    // `rewrite` sends revision 1 for a settled worker, so this worker must not count as settled.
+    // A registry never answers with revision 0. So if the revision is already 0, another guard has
+    // withheld the assignment. That happens if the new registry is itself the target of another
+    // unfinished move, and so is wrapped in a guard of its own.
+    //
+    // That inner guard only lets a waiting worker's request through if the worker holds nothing,
+    // which it recognises by revision 0. But `rewrite` sends revision 1 for a settled worker. So in
+    // this case, the worker must not count as settled.
     let is_settled = renewed.revision != 0 && renewed.give == 0;
     renewed.revision = 0;
     renewed.has = None;

@@ -33,7 +33,7 @@ impl Machine {
         Self { eager: Some(EagerPolls::default()), ..self }
     }
 
-    /// Updates from a renewal whether the worker expects partitions.
+    /// Uses a renewal to decide whether the worker is expecting more partitions.
     ///
     /// This compares the renewal's member count with `self.members`, so call it before updating
     /// that field.

@@ -1,8 +1,8 @@
 //! The deadlines of the worker's own lease (rule 1 in `rules/partitions.md`).
 //!
-//! The lease must end before the other workers consider it expired. Another worker starts timing it
-//! on receiving an answer that the registry gave after this worker's answer. This worker starts
-//! timing earlier than that, when it sends its request.
+//! The lease must end before the other workers consider it expired. This worker times the lease
+//! from when it sends its request. Any other worker starts timing it later, on receiving an answer
+//! that the registry gave after it had answered that request.
 //!
 //! Some registries cannot detect that a failover has lost their latest writes. If a renewal is lost
 //! in that way, the other workers evict this one as soon as its previous renewal expires, while it

@@ -32,8 +32,8 @@ impl Machine {
         self.max_partitions.map_or(u32::MAX, |max| max.get().saturating_sub(self.holdings.count()))
     }
 
-    /// Estimates how many partitions would have no owner when sharing by count, because every
-    /// member is at its limit.
+    /// Estimates how many partitions the members cannot hold within their limits. Without load
+    /// balancing, these partitions have no owner.
     ///
     /// This assumes that all members have the same limit as this worker. Returns 0 if this worker
     /// is departing or has no limit.
@@ -77,7 +77,7 @@ impl Machine {
     }
 
     /// Returns whether the worker is at its limit while the group has too few members to hold all
-    /// partitions. Its share by count may then exceed the limit, so it must ask for no more.
+    /// partitions. An even share may then exceed the limit, so the worker must not ask for one.
     pub(crate) fn refuses_share(&self) -> bool {
         self.beyond_limits() > 0 && self.room() == 0
     }

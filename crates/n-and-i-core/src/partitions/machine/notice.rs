@@ -67,10 +67,10 @@ impl Notice {
         // The registry either gives this worker's place to a standby, or shrinks the group at once.
         // So a group that has not shrunk has a successor.
         let has_successor = renewed.members >= before;
-        // If no member is left, a worker that shuts down has nobody to wait for. A worker that is
-        // only being drained still waits, because the `Worker` may cancel the drain when it learns
-        // that nobody else would do the work. Thanks to the wait, no work has been interrupted by
-        // then.
+        // If no member is left, a worker that shuts down has nobody to wait for. But a worker that
+        // is only being taken out of service still waits. The `Worker` may cancel that drain when
+        // it learns that nobody else would do the work, and the wait lets it do so before any work
+        // has been interrupted.
         let is_last = renewed.members == 0 && self.stops;
         let period = if is_last {
             Duration::ZERO

@@ -35,10 +35,11 @@ impl Table {
             last_request: NOT_QUEUED,
             // The revision must exceed the caller's, so that the reply carries the assignment.
             //
-            // If the caller was evicted, it should also exceed the revision of the deleted record.
-            // Then, if a failover restores that record, the worker is ahead of the table, which
-            // reveals the data loss. An evicted caller may send revision 0, so also use its request
-            // number, which keeps rising.
+            // If the caller was evicted, the revision should also exceed that of its deleted
+            // record. If a failover later restores that record, the worker's revision is then
+            // higher than the stored one, which reveals the data loss. An evicted caller may send
+            // revision 0, so `request.revision` is not enough. Use its request number as a lower
+            // bound too, because that number keeps rising.
             revision: (request.revision + 1).max(request.number.min(MAX_INITIAL_REVISION)),
             token: request.token,
             phase: Phase::Standby,
