@@ -8,8 +8,8 @@
 //! - Several workers publish the same address.
 //! - Other workers report that they cannot reach the address.
 //!
-//! The module also has `may_poll_eagerly`, because a worker with an address may poll the registry
-//! faster than usual.
+//! A worker that has published an address may also poll the registry faster than usual.
+//! `may_poll_eagerly` tells whether a worker may be doing so.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -142,7 +142,8 @@ pub fn may_poll_eagerly(view: &View, worker: &WorkerView) -> bool {
     }
     // When a group goes back to sharing by count, the parts of its last plan stay in the registry,
     // but no worker waits for their partitions any more. So use a part only while the group follows
-    // the plan. Otherwise members would seem to be waiting, and every crash would go unnoticed
+    // the plan. Otherwise members would seem to be waiting, and so to be polling fast. The estimate
+    // of who is overdue would then allow for too many answers, and every crash would go unnoticed
     // until the worker is evicted.
     let is_planned = Header::decode(&view.plan.text).mode == Some(Mode::Planned);
     let lacks_partitions = match Part::decode(&worker.part.text, view.terms.partitions) {
@@ -156,7 +157,8 @@ pub fn may_poll_eagerly(view: &View, worker: &WorkerView) -> bool {
     (lacks_partitions || has_just_waited) && Note::decode(note.text()).address.is_some()
 }
 
-/// Returns whether the worker has certainly run for [`SharedAddress::OVERLAP_INTERVALS`].
+/// Returns whether the worker is known to have been running for at least
+/// [`SharedAddress::OVERLAP_INTERVALS`] intervals.
 ///
 /// The view does not say when a worker started. But the worker's fencing token is the time, in
 /// milliseconds, at which it was last granted partitions, so it has been running at least since

@@ -21,8 +21,9 @@ pub enum Diagnostic {
         /// Why they moved.
         cause: Cause,
     },
-    /// Each of these partitions of this worker now has a load of more than 1.1 times the fair share
-    /// of even the biggest worker. A partition cannot be split, so no plan can balance that load.
+    /// These partitions of this worker have become too heavy for any worker. Each one alone has
+    /// more than 1.1 times the load that the worker with the highest weight should carry. A
+    /// partition cannot be split, so no plan can balance that load.
     TooHot {
         /// The partitions.
         partitions: PartitionSet,
@@ -34,9 +35,12 @@ pub enum Diagnostic {
     },
     /// This worker has replaced a damaged plan.
     ReplacedDamagedPlan,
-    /// This worker is probably slow rather than idle: the loads of nearly all of its partitions
-    /// have fallen together, while those of other workers have not. It therefore gets no more
-    /// partitions than it would if they were divided by count, regardless of load.
+    /// This worker seems to have slowed down: the loads of nearly all of its partitions have fallen
+    /// together, while those of other workers have not.
+    ///
+    /// A slow worker looks idle, so load balancing would normally give it more partitions. To
+    /// prevent that, it gets no more partitions than it would if they were divided by the workers'
+    /// weights alone.
     SlowedDown,
     /// This worker's loads are in line with the group's again.
     NoLongerSlow,
@@ -91,9 +95,11 @@ pub enum ByCount {
     MixedGroup,
     /// The group exceeds [`MAX_WORKERS`] or [`MAX_PARTITIONS`].
     TooLarge,
-    /// The registry does not provide a view (a snapshot of the group), and so does not store plans.
+    /// The registry does not store plans. A worker detects this because the registry provides no
+    /// *view*, the snapshot of the group from which plans are computed.
     NoView,
-    /// No plan was written in time, or a member could not read its part of the plan.
+    /// No plan was written in time, or a member did not start to follow its part of the plan in
+    /// time.
     NoPlan,
 }
 

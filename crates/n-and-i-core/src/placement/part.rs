@@ -17,8 +17,9 @@ use crate::partitions::PartitionSet;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Part {
     pub(super) partitions: PartitionSet,
-    /// The assigned partitions whose load alone exceeds 1.1 times the fair share of even the
-    /// biggest worker. The worker reports them to operators, but takes no other action.
+    /// The assigned partitions that are too heavy for any worker: each one alone exceeds 1.1 times
+    /// the fair share of the worker with the highest weight. The owner reports them to operators,
+    /// but takes no other action.
     pub(super) too_hot: PartitionSet,
     /// Whether the worker has slowed down: nearly all of its loads have fallen, and those of other
     /// workers have not. The worker only reports this to operators.

@@ -18,7 +18,8 @@
 //!
 //! - A partition's *cost* is its load, after the planner's adjustments for noise and idle
 //!   partitions.
-//! - How *busy* a worker is means the total cost of its partitions, divided by its weight.
+//! - To compare how *busy* workers are, the planner divides the total cost of each worker's
+//!   partitions by that worker's weight.
 //! - The *level* is how busy every worker would be if the load were perfectly balanced.
 
 mod assignment;
@@ -37,8 +38,8 @@ use demand::Demand;
 pub(super) use demand::lasting;
 pub use problem::{Move, Outcome, Partition, Reason, Worker};
 
-/// A partition is *too hot* if its load exceeds this multiple of the biggest worker's fair share.
-/// It then overloads whichever worker owns it.
+/// A partition is *too hot* if its load exceeds this multiple of the fair share of the worker with
+/// the highest weight. It then overloads whichever worker owns it.
 const TOO_HOT: f64 = 1.1;
 
 /// Gives each partition an owner, and evens out the load with few moves. Any input is valid, and
@@ -84,12 +85,13 @@ pub(super) fn fractions(partitions: &[Partition]) -> Vec<f64> {
 
 /// Returns the partitions that are too heavy for any worker, in ascending order.
 ///
-/// A partition is too heavy if its load alone, not counting bursts, exceeds the biggest worker's
+/// A worker's *fair share* is the part of the total load that it should carry, in proportion to its
+/// weight. A partition is too heavy if its load alone, not counting bursts, exceeds the largest
 /// fair share by more than 10 %. No move can balance such a load, so these partitions are reported
 /// to operators.
 ///
-/// If there are fewer partitions than workers, some workers must stay empty. The fair shares are
-/// then computed among the biggest workers only, taking as many workers as there are partitions.
+/// If there are fewer partitions than workers, some workers must stay empty. With `k` partitions,
+/// the fair shares are then computed among only the `k` workers with the highest weights.
 pub fn too_hot(workers: &[Worker], partitions: &[Partition]) -> Vec<usize> {
     let capacities = demand::descending(workers.iter().map(|worker| worker.capacity()));
     let Some(biggest) = capacities.first() else {

@@ -10,8 +10,9 @@ use core::time::Duration;
 use super::report::Failing;
 use crate::time::Instant;
 
-/// A run that lasts longer than this counts as healthy, even if it ends in a failure. Such a run
-/// does not increase the time for which the next run must last to count as recovered.
+/// A run that lasts longer than this counts as healthy, even if it ends in a failure. Normally, the
+/// longer a failed run took, the longer the next run must last to count as recovered. A run that
+/// exceeds this limit adds nothing to that time.
 const LONGEST_FAILED_RUN: Duration = Duration::from_secs(360);
 /// Restarted work counts as running once it has lasted for twice as long as its last failed run,
 /// plus this margin.

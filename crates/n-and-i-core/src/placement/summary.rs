@@ -80,7 +80,8 @@ pub struct PartitionLoad {
 }
 
 impl Summary {
-    /// Summarizes a view. Skips damaged plans, and damaged notes of workers.
+    /// Builds the summary from a view, the registry's snapshot of the group. A damaged plan is
+    /// ignored, and so is any damaged note that a worker has published.
     pub fn of(view: &View) -> Self {
         let mut census = Census::of(view);
         let mode = if census.members.iter().all(|member| member.report.weight.is_none()) {

@@ -41,9 +41,10 @@ pub(super) struct Draft {
     pub(super) partitions: Vec<Partition>,
     /// Each partition's owner before this plan.
     previous: Vec<Option<WorkerId>>,
-    /// Whether any member had no share in the previous plan. This includes a successor that
-    /// inherits its predecessor's share and has the same weight, even though such a worker does not
-    /// have `is_new` set.
+    /// Whether any member is new, meaning that it had no share in the previous plan.
+    ///
+    /// Unlike a worker's `is_new` flag, this also covers a successor that inherits its
+    /// predecessor's share and has the same weight.
     pub(super) has_newcomer: bool,
     /// Each partition's fraction of the group's work.
     costs: Vec<f64>,

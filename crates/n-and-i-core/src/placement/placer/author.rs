@@ -91,10 +91,11 @@ impl Author {
     /// is none. `is_publishing` says whether a note is already in flight, which would repair any
     /// loss.
     ///
-    /// Renewals and notes are independent requests, so their replies can arrive out of order: the
-    /// registry may answer a renewal and then store a note, and yet the reply to the note arrives
-    /// first. So it is not a sign of loss if a renewal does not show the latest note. It only has
-    /// to reflect the notes that were acknowledged before the previous renewal.
+    /// Renewals and notes are independent requests, so their replies can arrive out of order. The
+    /// registry may answer a renewal before it stores a note, while the worker receives the reply
+    /// to the note first. So a renewal that does not show the latest note is not a sign of loss. A
+    /// renewal is only expected to show the notes that were acknowledged before the previous
+    /// renewal.
     pub(super) fn handle_renewal(&mut self, stored: u64, is_publishing: bool) {
         let has_settings = self.address.is_some() || self.weight.or(self.max_partitions).is_some();
         let has_content =

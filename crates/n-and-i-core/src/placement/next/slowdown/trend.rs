@@ -13,8 +13,9 @@ use crate::placement::planner::{self, Partition};
 /// The fraction of a member's samples that is discarded as outliers at each end, lowest and
 /// highest, when its [`Trend`] is computed.
 const OUTLIERS: f64 = 0.2;
-/// The minimum total weight that a member's samples must have for a slowdown to begin. Each
-/// partition is one sample, and has a weight of one if its baseline is at least the median.
+/// How much evidence is needed for a slowdown to begin: the weights of the member's samples must
+/// add up to at least this value. Each partition is one sample. It has a weight of one if its
+/// baseline is at least the median baseline, and a lower weight otherwise.
 const SIGNIFICANT: f64 = 2.5;
 /// The minimum total weight that a member's samples must have for its slowdown to be reported to
 /// operators.
@@ -28,19 +29,24 @@ const LOWEST_RATIO: f64 = 0.01;
 pub(super) struct Trends {
     /// `None` for a member without any baseline.
     pub(super) members: Vec<Option<Trend>>,
-    /// The ratio of load to baseline below which a member has fallen behind the group. It is the
-    /// highest `low` of any significant trend, capped at one. If no trend is significant, it is
-    /// zero, so that no member counts as having fallen behind.
+    /// The reference for detecting slowdowns: a member whose ratios of load to baseline are below
+    /// this value has lost more load than the rest of the group.
+    ///
+    /// It is the highest `low` of any [significant](Trend::is_significant) trend, capped at one. If
+    /// no trend is significant, it is zero, so that no member is below it.
     pub(super) floor: f64,
-    /// The ratio of load to baseline above which a member has risen beyond the group. It is the
-    /// lowest `high` of any significant trend, but at least one.
+    /// The counterpart of `floor` for rising loads: a member whose ratios of load to baseline are
+    /// above this value has gained more load than the rest of the group. It is the lowest `high` of
+    /// any significant trend, but at least one.
     pub(super) ceiling: f64,
-    /// The ratio of load to baseline to which all members have fallen. It is the highest `high` of
-    /// any significant trend, capped at one. Unlike `floor`, it stays at one if the loads are
-    /// merely noisy.
+    /// How far the loads of all members have fallen together, as a ratio of load to baseline. One
+    /// means that there is no such fall.
+    ///
+    /// It is the highest `high` of any significant trend, capped at one. Unlike `floor`, it stays
+    /// at one if the loads are merely noisy.
     pub(super) common_fall: f64,
-    /// The ratio of load to baseline to which all members have risen. It is the lowest `low` of any
-    /// significant trend, but at least one.
+    /// How far the loads of all members have risen together, as a ratio of load to baseline. It is
+    /// the lowest `low` of any significant trend, but at least one.
     pub(super) common_rise: f64,
 }
 
