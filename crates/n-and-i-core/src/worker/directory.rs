@@ -52,15 +52,15 @@ const SMALL_VIEW: usize = 16;
 /// it supports `ReadChanges`, and still refuse that request.
 const MAX_FAILED_CHANGES: u32 = 3;
 
-/// What the cache knows about a partition, from
+/// The result of looking up a partition with
 /// [`cached_owner`](crate::partitions::Worker::cached_owner).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Lookup {
-    /// The other worker that owned the partition recently.
+    /// The other worker that recently owned the partition, or the reason why no owner was found.
     pub owner: Result<Peer, Miss>,
-    /// The refresh to wait for, if waiting is likely to give a better answer. Wait for at most
-    /// [`MAX_WAIT`], and then look the partition up again.
+    /// A ticket for a refresh of the cache, if waiting for that refresh is likely to give a better
+    /// answer. Wait for at most [`MAX_WAIT`], and then look the partition up again.
     ///
     /// This is set if the cache is empty or older than a lease (two intervals), and the store is
     /// not known to be down.
@@ -140,7 +140,7 @@ impl Directory {
         self.schedule.is_in_use()
     }
 
-    /// Returns whether a refresh waits to be started.
+    /// Returns whether a refresh has been requested and has not started yet.
     pub(super) fn must_refresh(&self) -> bool {
         self.schedule.must_refresh()
     }
@@ -171,7 +171,7 @@ impl Directory {
         Lookup { owner, refresh: if is_in_time { refresh } else { None } }
     }
 
-    /// Starts to keep the cache current, unless that has begun already.
+    /// Requests the first refresh, unless the cache is already in use.
     pub(super) fn handle_first_use(&mut self) {
         self.schedule.handle_first_use();
     }

@@ -27,7 +27,8 @@ pub struct FailedWork {
     pub impact: Impact,
 }
 
-/// What a failure means for the work, and so whether a move could help.
+/// How a failure affects the work. This determines whether moving the partition to another worker
+/// could help.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub enum Impact {
@@ -37,7 +38,8 @@ pub enum Impact {
     /// The work keeps running despite the failure, and might fail to start on another worker. So
     /// this failure does not move the partition.
     KeepsRunning,
-    /// Any other worker would get the same input, so the failure is no reason to move.
+    /// The work has failed because of its input. Any other worker would get the same input, so this
+    /// failure does not move the partition.
     BadInput,
 }
 
@@ -73,10 +75,11 @@ pub(super) fn summarize(
     };
     let mut failing = Failing::new(worst.partition, worst.streak.count(now), error);
 
-    // Decide which failures count towards a move. Bad input does not, because it would fail on any
-    // worker. Any other streak counts if it has at least three consecutive failures (`PERSISTENT`),
-    // or as many as the longest streak if that is shorter. Without this threshold, one persistent
-    // failure and occasional errors of other tasks could add up to a majority.
+    // Decide which failures count towards moving the partition. Failures caused by bad input do
+    // not, because they would occur on any worker. Other work counts once it has failed three times
+    // in a row (`PERSISTENT`). If no streak is that long, only the longest streaks count. Without
+    // this threshold, one persistent failure and occasional errors of other tasks could add up to a
+    // majority of the tasks.
     let threshold = failing.count.min(Failing::PERSISTENT);
     let mut counted: Vec<_> = failures.to_vec();
     counted.retain(|work| work.impact != Impact::BadInput && work.streak.count(now) >= threshold);

@@ -14,10 +14,10 @@ use super::holds::Hold;
 use crate::time::Instant;
 
 impl Worker {
-    /// Returns a hold under which one job may run, or `None` unless the worker has a live lease on
-    /// the partition.
+    /// Begins a hold under which one job may run. Returns `None` if the worker does not have a live
+    /// lease on the partition.
     ///
-    /// It causes no output, and does not allocate.
+    /// This method does not allocate, and causes no output that you would have to poll.
     #[must_use = "a job may start only under a hold"]
     pub fn begin_hold(&mut self, now: Instant, partition: u16) -> Option<Hold> {
         self.now = self.now.max(now);

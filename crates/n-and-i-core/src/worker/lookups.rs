@@ -23,8 +23,8 @@ pub enum Owner {
     /// Another worker owned the partition recently. This is only a hint, so the worker that
     /// receives the forwarded request must look the owner up too.
     Remote(Peer),
-    /// The cache is empty, or the partition is between two owners. Retry after
-    /// [`Output::OwnersRefreshed`](super::Output::OwnersRefreshed).
+    /// The owner is not known, because the cache is empty or the partition is passing from one
+    /// owner to the next. Retry after [`Output::OwnersRefreshed`](super::Output::OwnersRefreshed).
     ///
     /// A lookup also returns this if the group has no such partition, or if the running group has a
     /// different partition count from this worker. Use [`Worker::cached_owner`] to distinguish
@@ -33,8 +33,9 @@ pub enum Owner {
 }
 
 impl Worker {
-    /// Returns the owner of a partition, from the lease and a cache. Poll the outputs afterwards,
-    /// because a lookup may start a refresh.
+    /// Returns the owner of a partition. The worker checks its own lease first, and then its cache
+    /// of the other owners. Poll the outputs afterwards, because a lookup may start a refresh of
+    /// that cache.
     pub fn owner_of(&mut self, now: Instant, partition: u16) -> Owner {
         // Start filling the cache even if this partition is local. The next lookup may be for a
         // remote partition, and the store may be unreachable by then.

@@ -56,7 +56,7 @@ pub enum Output {
     /// [expires](Self::Expire) is never revoked, so do not rely on `Revoke` to stop your work.
     Revoke(Vec<Hold>),
     /// A refresh of the [cached owners](super::Worker::owner_of) has ended. Retry the lookups that
-    /// found none.
+    /// found no owner.
     OwnersRefreshed,
     /// A diagnostic to log or ignore.
     Report(Diagnostic),
@@ -107,10 +107,12 @@ pub enum Diagnostic {
         /// assumes that they equal its own.
         partitions: u32,
     },
-    /// The number of partitions that the worker keeps beyond its share, because they are
-    /// [pinned](super::Worker::set_pinned), has changed.
+    /// The number of postponed moves has changed. A move is postponed when the worker has more than
+    /// its share of partitions, but keeps them because they are
+    /// [pinned](super::Worker::set_pinned).
     MovesPostponed {
-        /// The number of such partitions on this worker. It is 0 once no move is postponed.
+        /// The number of partitions that this worker keeps beyond its share. It is 0 once no move
+        /// is postponed.
         partitions: u32,
     },
     /// Several members have published the same address, so requests reach the wrong worker.

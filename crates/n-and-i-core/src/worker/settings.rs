@@ -25,8 +25,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Returns the settings of a worker that shares by count: each member gets equally many
-    /// partitions, whatever their load.
+    /// Returns the default settings for a group with the given parameters. Load balancing is off,
+    /// so each member gets an equal share of the partitions, regardless of their load.
     pub fn new(terms: Terms) -> Self {
         Self {
             terms,
@@ -49,8 +49,8 @@ impl Settings {
         Self { standby, ..self }
     }
 
-    /// Sets how long holds, which stand for running jobs, may delay the release of a revoked
-    /// partition. The default is 20 s. Make it longer than your longest job.
+    /// Sets how long running jobs may delay the release of a revoked partition by keeping their
+    /// holds on it. The default is 20 s. Make it longer than your longest job.
     #[must_use]
     #[doc(alias = "with_time_to_finish")]
     pub fn with_drain_timeout(self, drain_timeout: Duration) -> Self {
@@ -100,7 +100,7 @@ impl Settings {
     /// because requests are waiting for those partitions.
     ///
     /// # Errors
-    /// Unless the address has 1 to 255 bytes and no control characters.
+    /// Fails if the address is empty, is longer than 255 bytes, or contains control characters.
     pub fn with_address(self, address: impl Into<String>) -> Result<Self, InvalidAddress> {
         let address = address.into();
         if Note::is_valid_address(&address) {

@@ -54,8 +54,8 @@ impl AddressConflicts {
         }
         if shared.iter().any(|conflict| !conflict.is_confirmed) {
             let interval = Duration::from_millis(view.terms.interval_millis.into());
-            // By then, a crashed predecessor is evicted or visibly overdue, and a real conflict is
-            // confirmed.
+            // Check again later. By then, a crashed predecessor will have been evicted or be
+            // visibly overdue, whereas a real conflict can be confirmed.
             self.recheck_at = Some(now.saturating_add(SharedAddress::OVERLAP_INTERVALS * interval));
         }
     }

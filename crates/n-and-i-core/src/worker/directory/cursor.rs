@@ -17,8 +17,8 @@ use crate::partitions::{Era, PartitionSet, View, ViewRequest, WorkerView};
 use crate::placement::Note;
 use crate::worker_id::WorkerId;
 
-/// The limit on the workers that a request asks for by id. It applies separately to suspects and to
-/// owners without an address.
+/// The maximum number of workers that a request for changes asks for by id. The limit applies
+/// separately to suspects (peers that could not be reached) and to owners without an address.
 pub(super) const MAX_NAMED: usize = 32;
 
 /// The point in the group's history up to which the cached owners are complete.

@@ -34,7 +34,7 @@ const GOLDEN_STEP: u32 = 0x9e37_79b9;
 #[derive(Debug)]
 pub(super) struct Pacing {
     interval: Duration,
-    /// The size of the group, by the latest view or renewal.
+    /// The size of the group, according to the latest view or renewal.
     workers: u32,
     /// This reader's position in the period over which the group's reads are spread, as a fraction
     /// of 2³². It changes with each read, so that no reader is always last.
@@ -130,11 +130,14 @@ impl Pacing {
         self.time_per_worker = self.time_per_worker.min(elapsed / workers.max(1));
         let quickest = self.time_per_worker * workers;
         let by_quickest_read = quickest.saturating_sub(self.network_time.unwrap_or_default());
-        // Even the quickest read may overstate the cost: the first read may have queued behind
-        // those of other workers, and the next may have coincided with high latency. Such latency
-        // also slows the requests just before the read, so a second estimate subtracts their round
-        // trip from this read. That estimate is too low if those requests waited in a queue that
-        // had cleared by the time of the read, so it is used only until the next read.
+        // Even the quickest read may overstate the cost. For example, the first read may have
+        // queued behind those of other workers, and the second may have coincided with high
+        // latency.
+        //
+        // High latency also slows the requests just before a read. So make a second estimate: the
+        // duration of this read, minus the round trip of those requests. This estimate can be too
+        // low, if those requests waited in a queue that had cleared by the time of the read. It is
+        // therefore used only until the next read.
         let by_this_read = elapsed.saturating_sub(self.round_trips.shorter());
         self.read_cost = by_quickest_read.min(by_this_read);
         self.reads = (self.reads + 1).min(2);

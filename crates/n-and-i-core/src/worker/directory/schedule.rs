@@ -174,7 +174,7 @@ impl RefreshSchedule {
             }
         }
         let should_wait = age > self.lease() && self.refresh_failures == 0;
-        // The next refresh to end will do, even if it is in flight already.
+        // Wait for the next refresh that ends, even if it is already in flight.
         if should_wait { Some(Ticket(self.ended + 1)) } else { None }
     }
 

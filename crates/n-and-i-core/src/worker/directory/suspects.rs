@@ -51,7 +51,8 @@ struct Suspect {
     /// When the latest attempt to reach the peer failed.
     failed_at: Instant,
     sightings: u32,
-    /// The time of the latest sighting, or else of the failure that began the count.
+    /// The time of the latest sighting. Before the first sighting, this is the time of the failed
+    /// attempt that started the count.
     counted_at: Instant,
 }
 
