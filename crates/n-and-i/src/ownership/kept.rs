@@ -15,8 +15,9 @@ use n_and_i_core::Instant;
 
 use super::continuity::Continuity;
 
-/// For how many intervals a claim waits for the worker to regain its partition. After this long
-/// without a request, the lease table expires, so it can no longer provide the proof.
+/// How many intervals a claim waits for the worker to regain its partition. The registry's lease
+/// table expires if it gets no request for this long, and can then no longer prove that the
+/// partition had no other owner.
 const KEPT_INTERVALS: u32 = 6;
 /// For how many intervals a claim prevents a rebalance from moving its partition.
 ///

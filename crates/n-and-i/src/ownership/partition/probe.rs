@@ -4,9 +4,10 @@
 //! is not running a job.
 //!
 //! In `join!(a(&partition), b(&partition))`, one branch can wait in `live()` while the other is in
-//! a job, and the shared handle cannot tell. But every pending future has to keep a clone of the
-//! waker. So the probe polls the work with its own waker, and compares the number of clones of that
-//! waker with the number of pending `live()` calls.
+//! a job. Both use the same handle, so the handle does not reveal the job. But every pending future
+//! has to keep a clone of the waker. So a [`Probe`] polls the work with its own waker, and counts
+//! that waker's clones. If there are more clones than pending `live()` calls, the work is also
+//! waiting for something else, which could be a job.
 //!
 //! A combinator such as `FuturesUnordered` keeps a single clone for all its futures, so they do not
 //! show up in that count. If `live()` is called inside such a combinator, on a handle that another

@@ -17,8 +17,9 @@ pub(crate) const MAX_TURNS: usize = 128;
 
 /// The length of a slice. No new turn begins after this time.
 ///
-/// A slice does not end early when a future wakes itself. Combinators such as `buffered` do that
-/// for each round trip, and a busy runtime polls the set too rarely to spend a poll on each.
+/// A slice does not end early when a future wakes itself. Combinators such as `buffered` wake
+/// themselves once per round trip. If that ended the slice, each round trip would need another poll
+/// of the set, and a busy runtime polls the set too rarely for that.
 const TIME_SLICE: Duration = Duration::from_millis(10);
 
 /// The lower and upper bound on how long a busy set works between two *checks*. In a check, the
@@ -33,10 +34,12 @@ const MAX_IO_PERIOD: Duration = Duration::from_millis(100);
 
 /// How many consecutive slices may be cut short after one turn because they began without budget.
 ///
-/// Without budget, further turns would make no progress, and futures with a backlog would end up in
-/// the same queues as the others. However, the user may have joined the loop with a busy future
-/// that never leaves any budget. So after this many slices, the futures get their turns even
-/// without budget, because they must be able to notice a revocation.
+/// Without budget, further turns would make no progress. The set also could not tell which futures
+/// have a backlog, so those would end up in the same queues as the others.
+///
+/// However, the user may run the loop in a `join!` with a busy future that always uses up the whole
+/// budget. So after this many slices, the futures get their turns even without budget, because they
+/// must be able to notice a revocation.
 const PATIENCE: u8 = 8;
 
 /// What a set remembers from one slice to the next.

@@ -74,8 +74,9 @@ impl Loops {
     }
 
     /// Updates `may_be_shared` for a call of `live()`. The handle counts as having a single user
-    /// only as long as every call is hidden and uses the same waker. The flag has no effect unless
-    /// at least one caller is hidden.
+    /// only as long as every caller is [`Caller::Hidden`], and all of them use the same waker. For
+    /// any other kind of caller, this sets the flag, but the flag has no effect unless the handle
+    /// also has a hidden caller.
     fn record(&mut self, caller: Caller) {
         let is_only_user = match caller {
             Caller::Hidden { waker, .. } => {
