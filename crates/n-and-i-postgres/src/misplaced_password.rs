@@ -42,8 +42,9 @@ fn before_password(text: &str) -> Option<&str> {
 /// Returns whether a misplaced password may have ended up in the host, the port or the database
 /// name.
 ///
-/// This checks the user name and the password too, because a misplaced password that contains `@`
-/// starts there. For example, `host:5432;password=a@b/c` parses as the user `host` on the host `b`.
+/// This checks the user name and the password too. If a misplaced password contains `@`, the URL
+/// parser takes everything before the `@` for the credentials, and the rest of the password for the
+/// address. For example, `host:5432;password=a@b/c` parses as the user `host` on the host `b`.
 pub(crate) fn may_be_in_address(options: &PgConnectOptions) -> bool {
     // The only way to read the password from sqlx's options is to convert them to a URL. That
     // conversion panics if the user or the host is not valid in a URL, so replace both first.
@@ -57,8 +58,9 @@ pub(crate) fn may_be_in_address(options: &PgConnectOptions) -> bool {
 pub(crate) fn hide_in_reply(error: Error) -> Error {
     let Error::Database(reply) = error else { return error };
     let Some(shown) = before_password(reply.message()) else { return Error::Database(reply) };
-    // Keep the end of a message such as `database "..." does not exist`. If the name is not in
-    // quotes, nothing shows where the password ends.
+    // For a message such as `database "..." does not exist`, keep the text from the closing quote
+    // on. If the name is not in quotes, drop the rest of the message, because nothing shows where
+    // the password ends.
     let rest = &reply.message()[shown.len()..];
     let is_quoted = shown.matches('"').count() % 2 == 1;
     let end = match rest.rfind('"') {

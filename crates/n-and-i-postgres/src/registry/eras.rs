@@ -1,5 +1,8 @@
-//! Detects data loss, by distinguishing an answer that announces a new era from one that repeats an
-//! era that we have already seen.
+//! Detects that the server has lost its data.
+//!
+//! An *era* is one lifetime, or epoch, of a group's lease table, and the server starts a new one
+//! after data loss. This module distinguishes an answer that announces a new era from one that
+//! repeats an era that we have already seen.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};

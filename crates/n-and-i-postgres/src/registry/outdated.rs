@@ -21,8 +21,8 @@ pub(super) fn hide_short_silence(group: &Group) -> String {
     const NOW: &str = "(date_part('epoch', statement_timestamp()) * 1000000)::bigint";
     let name = literal(stored_name(group));
     let longest = group.interval().as_micros();
-    // Start below half an interval, because the SQL function reads the clock a little later than
-    // this statement, and so sees a longer gap.
+    // Also hide gaps that are a little shorter than half an interval. The SQL function reads the
+    // clock later than this statement does, and so sees a longer gap.
     let shortest = longest * 3 / 8;
     format!(
         "{LOCK_TIMEOUT}UPDATE n_and_i.groups_1 AS mine SET asked = {NOW}

@@ -11,8 +11,8 @@ pub(crate) enum Format {
     /// The reply that every revision of the schema gives. The request omits `planned`, `is_drained`
     /// and `overdue`.
     Basic,
-    /// Like `Basic`, but the reply to a renewal also includes the version of the view and the
-    /// number of the caller's note.
+    /// Like `Basic`, but the reply to a renewal also includes the version of the group's view, and
+    /// the sequence number of the note that the calling worker has published.
     Annotated,
 }
 

@@ -158,8 +158,9 @@ type Words<'a> = Split<'a, char>;
 fn parse_group(words: &mut Words<'_>) -> Option<View> {
     let version = words.next()?;
     let mut view = View::new(ViewVersion::of(version), terms(words)?, time(words)?);
-    // Reject terms that would harm the code that reads the view. It divides by the interval, and
-    // allocates an entry for each partition. Partition numbers must fit into a `u16`.
+    // Reject group parameters that would break the code that reads the view. That code divides by
+    // the interval, and allocates an entry for each partition. Partition numbers must also fit into
+    // a `u16`.
     if view.terms.interval_millis == 0 || view.terms.partitions > 1 << u16::BITS {
         return None;
     }

@@ -24,9 +24,10 @@ pub(super) const ALL_TAKEN: &str =
 /// Chooses random lock ids as the slots of a new storage. Returns a statement that takes a free
 /// slot, and selects no row.
 ///
-/// If no slot is free, the statement must raise an error. It is not enough to save no rows in that
-/// case, because even such a save can make a trigger write. Plain SQL has no `RAISE`, so the
-/// statement fails by casting the error message to a boolean.
+/// If no slot is free, the statement must raise an error, so that the save does not run at all.
+/// Making the save match no rows would not be enough, because it could still fire a trigger that
+/// writes. Plain SQL has no `RAISE`, so the statement fails by casting the error message to a
+/// boolean.
 pub(super) fn statement() -> String {
     let random = RandomState::new();
     let attempt = |slot| {
