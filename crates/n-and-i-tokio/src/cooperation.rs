@@ -60,9 +60,10 @@ fn wake_after_any_check(cx: &mut Context<'_>) {
     if once.has_woken.load(Ordering::Relaxed) {
         return;
     }
-    // Timers fire only during a check, so this wake-up also follows one. Spawning has a useful side
-    // effect: it pushes this thread's next task out of the LIFO slot, which makes Tokio wake an
-    // idle thread. That thread then watches the timers.
+    // Tokio fires timers only when it polls its sockets and timers, so a wake-up from this timer
+    // also comes after a check. Spawning has a useful side effect: it pushes this thread's next
+    // task out of the LIFO slot, which makes Tokio wake an idle thread. That thread can then fire
+    // the timer while this thread is busy.
     tokio::spawn(async move {
         tokio::time::sleep(SHORTEST_TIMER).await;
         once.wake();

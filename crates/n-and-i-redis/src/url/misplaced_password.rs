@@ -4,8 +4,9 @@
 //! the name of a host, a sentinel service or a socket. The same happens with `secret%40host`, which
 //! is parsed as a host name.
 //!
-//! We cannot reject all such URLs, because some of them work. For example, in a list of three
-//! sentinels, the password may simply count as one dead sentinel.
+//! We cannot reject all such URLs, because some of them work. For example, if `,password=secret`
+//! follows a list of sentinels, it is parsed as one more sentinel. That sentinel is unreachable,
+//! but the others still answer.
 
 use percent_encoding::percent_decode_str;
 use redis::RedisError;
