@@ -17,8 +17,9 @@ use super::random::random;
 /// cannot serve as the key, because a successor inherits the id of the worker that it replaces.
 ///
 /// Processes that are restored from the same memory snapshot also have the same key. If your
-/// processes can be restored in this way, create a new key after each reply that leaves the machine
-/// without a lease.
+/// processes can be restored in this way, check after each reply whether the `Machine` has a lease,
+/// and create a new key if it has none. A restored process starts without a live lease, so each one
+/// then gets its own key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct IdempotencyKey([u8; 16]);
 

@@ -22,7 +22,8 @@ pub struct Counters {
     /// The index that each idempotency key got under the guard's stamp, sorted by key. A worker
     /// that retries sends the same key, and gets the same index instead of being counted twice.
     receipts: Vec<(IdempotencyKey, u32)>,
-    /// Empty unless the server hides data loss.
+    /// A separate stamp for each index. Used only if the server hides data loss, which means that
+    /// it has no id that would reveal a failover.
     index_stamps: IndexStamps,
     /// The latest interval from which the clock has stepped back into an earlier one. Recorded only
     /// if the server hides data loss.
@@ -184,12 +185,14 @@ impl Counters {
         }
     }
 
-    /// Returns whether workers may form pairs from `closing`, the final count of the guard's
-    /// interval, on a server that hides data loss. There are two conditions:
+    /// Returns whether it is safe for workers to use `closing`, the final count of the guard's
+    /// interval, as their `n`. This is checked only on a server that hides data loss, where a
+    /// rollback could have changed the count unnoticed. Both of these must hold:
     ///
-    /// - If the interval before the guard's has produced pairs, both intervals have the same final
+    /// - If workers could use the count of the interval before the guard's, `closing` equals that
     ///   count.
-    /// - The interval after the guard's has not already been open before the clock stepped back.
+    /// - The interval after the guard's is starting for the first time, and not again because the
+    ///   clock has jumped back.
     fn survives_rollback(&self, guard: &GuardKey, closing: Option<u32>) -> bool {
         let is_count_steady = guard.previous.is_none() || closing == guard.replicas;
         is_count_steady && self.clock_peak != Some(guard.interval + 1)

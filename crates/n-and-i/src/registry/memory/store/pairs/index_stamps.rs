@@ -6,7 +6,7 @@ use n_and_i_core::{Reply, Stamp};
 
 use crate::registry::IdempotencyKey;
 
-/// The index stamps of the open counter and of the one before.
+/// The stamps that were issued for the indices of the current and the previous interval.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct IndexStamps {
     issued: Vec<Issued>,
@@ -49,7 +49,8 @@ impl IndexStamps {
 
         let index = reply.index;
         reply.stamp = self.find(open, index).unwrap_or_else(|| {
-            // The count replaces the first 32 bits.
+            // Replace the upper 32 bits with the count, so that two copies of one request cannot
+            // give two indices the same stamp.
             let count = u128::from(index) + 1;
             let stamp = Stamp::from_u128((count << 96) | (random.as_u128() & (u128::MAX >> 32)));
             self.issued.push(Issued { counter: open, index, stamp, key });
