@@ -90,8 +90,8 @@ impl LeaseStore for SqliteRegistry {
         .await
     }
 
-    // The remaining methods and the notes are optional. They serve owner lookups and the list of
-    // groups.
+    // The remaining methods are optional, and so is the table `notes`, in which workers publish
+    // their addresses. They are needed for looking up owners and for listing the groups.
     async fn execute_view(
         &self,
         group: &Group,

@@ -104,8 +104,9 @@ impl Fault {
 
     /// Returns whether the fault starts a worker whose interval length differs from the group's.
     ///
-    /// With such a fault, tasks are only guaranteed to stay exclusive if the server loses no data,
-    /// or if it loses data just after it has refused that worker.
+    /// If you enable such a fault, a task can have two owners when the server loses data. Tasks are
+    /// guaranteed to stay exclusive only if the server loses no data, or loses it just after
+    /// refusing the worker with the different interval.
     pub const fn is_of_other_intervals(self) -> bool {
         matches!(self, Self::OtherInterval | Self::LostAfterRefusal)
     }
@@ -167,19 +168,20 @@ pub struct Faults {
     rates: [f64; Fault::ALL.len()],
     /// The maximum clock drift of each worker: 0.01 is one percent. It is capped at 0.5.
     ///
-    /// Clocks drift in both directions, so two can differ by twice this value. The guarantees allow
-    /// a difference of 1.5 %, which makes 0.0075 the supported limit.
+    /// A clock may run fast or slow, so the rates of two clocks can differ by twice this value.
+    /// n-and-i's guarantees allow a difference of 1.5 %, so the greatest supported value is 0.0075.
     pub clock_rate: f64,
     /// Whether the workers have different [gaps](n_and_i::Config::with_gap), from a fifth of the
     /// configured gap to three times that gap.
     ///
-    /// With pairs, this weakens the check that the group recovers from faults. The recovery period
-    /// is [extended](crate::Scenario::with_weather) until the group is seen to be settled for the
-    /// first time, so a group that keeps flapping often passes. To catch that, also assert on
-    /// [`served_mean`](crate::Outcome::served_mean).
+    /// With pairs, this weakens the check that the group recovers from faults. The simulator
+    /// [extends](crate::Scenario::with_weather) each recovery period until it first finds the group
+    /// settled. So a group that keeps flapping between settled and unsettled often passes the
+    /// check. To catch such a group, also assert on [`served_mean`](crate::Outcome::served_mean).
     pub mixed_gaps: bool,
-    /// The number of additional workers that run another implementation of the protocol. They only
-    /// increment the counters.
+    /// The number of additional workers that run another implementation of the protocol. The
+    /// simulator models them only by their registrations, which increment the group's counters in
+    /// the store.
     ///
     /// With pairs, such workers turn off the check that the group recovers from faults, because the
     /// simulator cannot see whether their tasks have an owner.

@@ -39,9 +39,9 @@ async fn sweep(auctions: &Auctions, db: &sqlx::PgPool) -> Result<(), axum::BoxEr
 /// Closes an auction if it is due. The due time is checked again here, because the auction may have
 /// been replaced by another of the same name since the query.
 ///
-/// The auction is saved even if it is not due. The row may be newer than the copy in memory, for
-/// example if an earlier save reached the database late. In that case, the new save fails with a
-/// conflict, and `KeyedState` loads the key again.
+/// The auction is saved even if it is not due, because the copy in memory may be out of date. That
+/// happens, for example, if an earlier save reached the database late. The new save then fails with
+/// a conflict, which makes `KeyedState` load the newer row.
 async fn close(auctions: &Auctions, name: String) {
     let update = auctions.update(&name, |auction| {
         auction.close_if_due(now());

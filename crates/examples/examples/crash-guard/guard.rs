@@ -6,9 +6,9 @@
 //!
 //! To find such a task, the guard keeps a task's key in a local file while the task is being
 //! polled. If the next process finds a key in that file, the task was running when the previous
-//! process died. One such death may be a coincidence, so the guard refuses a key only while there
-//! have been two within the last hour. The refusal is an ordinary error of the task, so the log and
-//! `n-and-i inspect` name the task.
+//! process died. One such death may be a coincidence, so the guard refuses to run a task only if it
+//! was running in two deaths within the last hour. The task then fails with an ordinary error, so
+//! the log and `n-and-i inspect` name it.
 //!
 //! # Requirements and cost
 //!
@@ -24,14 +24,15 @@
 //!
 //! The guard is a heuristic.
 //!
-//! - Each worker has to die twice before it holds a task back. That starts over in a new pod, and
-//!   when the recorded deaths are more than an hour old.
+//! - Each worker has to die twice before it holds a task back. The count starts from zero in a new
+//!   pod, and deaths that are more than an hour old no longer count.
 //! - The guard does not help if many keys are bad at once, or if the crash happens on a thread that
 //!   `call` has not marked. Nor does it help if one task leaks memory, and another task then hits
 //!   the memory limit.
 //! - It does not see a crash in a destructor that runs when a task is cancelled.
-//! - It can hold back an innocent task, if that task computes nearly all the time, or if the
-//!   process as a whole is short of memory. The group may then not recover by itself.
+//! - It can hold back an innocent task that merely happened to be running when the process died.
+//!   That can happen if the task uses the CPU nearly all the time, or if the process as a whole is
+//!   short of memory. The group may then not recover by itself.
 //! - It identifies a key by its `Debug` text, which must be the same in each process. A key whose
 //!   text has 1,024 bytes or more is not guarded.
 

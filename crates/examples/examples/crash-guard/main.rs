@@ -1,15 +1,17 @@
-//! A service that holds back a task that keeps killing its process. Copy `guard.rs`, whose header
-//! states the limits. `service.rs` shows how to use it.
+//! A service that detects a task that keeps killing its process, and then refuses to run that task.
+//! To do the same in your service, copy `guard.rs`, and read the limits at the top of that file.
+//! `service.rs` shows how to use the guard.
 //!
-//! Run this three times. Task 3 aborts the first two processes, and the third serves all other
-//! tasks. `n-and-i inspect --name crash-guard` then names task 3.
+//! Run the following command three times. Task 3 aborts the first two processes. The third process
+//! refuses task 3, and runs all other tasks. `n-and-i inspect --name crash-guard` then names
+//! task 3.
 //!
 //! ```sh
 //! GUARD_DIRECTORY=/tmp/worker-1 ABORTING_TASK=3 cargo run --example crash-guard
 //! ```
 //!
-//! Give each further worker a directory of its own. With `PANICKING_TASK=3` instead, the process
-//! survives, and the guard holds nothing back.
+//! If you start more workers, give each a directory of its own. If you set `PANICKING_TASK=3`
+//! instead of `ABORTING_TASK=3`, the process survives the panic, so the guard refuses no task.
 
 #[cfg(unix)]
 mod guard;

@@ -13,9 +13,10 @@ use sqlx::postgres::PgPoolOptions;
 use sqlx::{Connection, Executor, PgConnection, PgPool};
 use tokio::time::timeout;
 
-/// These timeouts make the server give up before `KeyedState` does, which is after 10 s. As a
-/// result, a query that waits for a locked row does not tie up its connection indefinitely. And if
-/// a replica freezes within a transaction, the server releases its locks.
+/// These timeouts make the server give up on a query before the 10 s storage timeout of
+/// `KeyedState` expires. As a result, a query that waits for a locked row does not tie up its
+/// connection indefinitely. And if a replica of this service freezes within a transaction, the
+/// server releases that transaction's locks.
 ///
 /// Behind PgBouncer in transaction mode, set these with `ALTER ROLE` instead.
 const SERVER_TIMEOUTS: &str = "SET lock_timeout = '1s'; SET statement_timeout = '5s';
@@ -49,8 +50,8 @@ async fn ping(connection: &mut PgConnection, limit: Duration) -> sqlx::Result<bo
     Ok(true)
 }
 
-/// Returns whether the connection's server accepts writes. A switchover can leave connections on a
-/// server that has become a standby.
+/// Returns whether the connection's server accepts writes. After a switchover, a pooled connection
+/// may still lead to the old primary, which is now a read-only standby.
 async fn can_write(connection: &mut PgConnection, limit: Duration) -> sqlx::Result<bool> {
     let query = sqlx::query_scalar("SELECT current_setting('transaction_read_only') = 'off'");
     timeout(limit, query.fetch_one(connection)).await.map_err(io::Error::from)?

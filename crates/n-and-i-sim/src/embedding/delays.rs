@@ -1,9 +1,9 @@
 //! Makes a process's writes take time, and its replies arrive late.
 //!
 //! The simulator's ordinary faults strike independently of each other. A late reply is therefore
-//! almost always followed by a prompt one, which repairs any damage. This module often holds back
-//! the replies that follow a late one too, so that a lease that is based on the late reply runs all
-//! the way to its end.
+//! almost always followed by a prompt one, which renews the lease and hides any mistake in handling
+//! the late reply. So after a late reply, this module often holds back the following replies too.
+//! The lease that is based on the late reply then runs all the way to its end.
 
 use std::time::Duration;
 
@@ -33,8 +33,8 @@ pub(super) struct Delays {
 impl Delays {
     pub(super) fn new(expected: &Expectations, case: &Case, random: Random) -> Self {
         let interval = expected.group.interval();
-        // Even a write to all tasks in a row takes at most a quarter of an interval in total, so
-        // that renewals still succeed.
+        // Limit each write so that writing to all tasks, one after another, takes at most a quarter
+        // of an interval. That leaves the loop enough time to renew its lease.
         let longest_write = interval / 4 / u32::try_from(expected.tasks).unwrap_or(u32::MAX);
         Self {
             is_storming: false,

@@ -45,10 +45,11 @@ impl Drain {
             return None;
         };
         self.kept = kept;
-        // The worker announces its drain right after its last request as a member. So use the last
-        // view in which it is not yet leaving as the time of the announcement. Cap that time at one
-        // interval after the command. Otherwise, a worker that ignores the command would never
-        // exceed the time limit, and the case would never end.
+        // The worker announces its drain right after its last request as a member. So the time of
+        // the announcement is taken to be the last time at which the view did not yet show the
+        // worker as leaving. Cap that time at one interval after the drain command. Otherwise, a
+        // worker that ignores the command would never exceed the time limit, and the case would
+        // never end.
         if !is_leaving(worker) {
             self.announced_at = ledger.now().min(self.commanded_at + self.interval);
         }

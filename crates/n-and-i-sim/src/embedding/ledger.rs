@@ -5,8 +5,8 @@
 //! one rule also detects two owners, because an old owner that writes after its successor still has
 //! its old token.
 //!
-//! A late write that happens not to meet a write of the successor passes this check. `leases.rs`
-//! detects those.
+//! This check misses a late write if the successor happens not to have written yet. `leases.rs`
+//! detects such writes.
 //!
 //! All times are true times, in nanoseconds since the run began.
 
