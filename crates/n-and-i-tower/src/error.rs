@@ -26,7 +26,7 @@ use crate::body::Body;
 /// | [`TimedOut`](Self::TimedOut) | `DEADLINE_EXCEEDED` |
 /// | [`Broken`](Self::Broken) | `UNKNOWN` |
 /// | [`RequestBody`](Self::RequestBody) | `INTERNAL` |
-/// | [`Lookup`](Self::Lookup), if the key is a negative id | `INVALID_ARGUMENT` |
+/// | [`Lookup`](Self::Lookup), if the key is a negative integer that maps to no partition | `INVALID_ARGUMENT` |
 /// | any other, all of which mean that the call did not run | `UNAVAILABLE` |
 ///
 /// A caller cannot conclude from `UNAVAILABLE` alone that its call did not run. The caller's own
@@ -82,8 +82,11 @@ pub enum ForwardError {
     /// Looking up the key's owner failed with an error that a retry cannot fix. The request did not
     /// run.
     ///
-    /// The status is 400 if the key is a negative id, 503 if the worker has stopped, and 500 if the
-    /// group or its registry does not support owner lookups.
+    /// The status depends on the cause:
+    ///
+    /// - 400 if the key is a negative integer that maps to no partition.
+    /// - 503 if the worker has stopped.
+    /// - 500 if the group or its registry does not support owner lookups.
     #[error(transparent)]
     Lookup(LookupError),
     /// The request would have to wait for an owner, but too many requests are already waiting. The

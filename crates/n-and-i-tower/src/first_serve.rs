@@ -1,11 +1,13 @@
 //! Detects that the user never calls `KeyedState::serve`, so that the layer's error can say so.
 //!
 //! If this worker owns a request's partition, the lookup normally waits until `serve` is called for
-//! that partition. If that call never comes, the request times out without a known cause. Worse, a
-//! replica that forwarded the request has to report that it may have run.
+//! that partition. If that call never comes, the request times out without a known cause. Worse, if
+//! another replica forwarded the request, that replica sees only a timeout, and has to report that
+//! the request may have run.
 //!
-//! So until the state has served its first request, the lookup waits for only half of the layer's
-//! timeout. After that, each attempt fails immediately with [`Miss::NotServed`], and is retried.
+//! So until the layer has served its first request locally, lookups wait for `serve` for only half
+//! of the layer's timeout. Once that time has passed, each attempt fails immediately with
+//! [`Miss::NotServed`], and is retried.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,9 +23,10 @@ use crate::source::{AnyKey, Location};
 #[derive(Default)]
 pub(crate) struct FirstServe {
     has_happened: AtomicBool,
-    /// When the first request began to wait. All requests share this time. If each attempt started
-    /// its own wait, a forwarded request would nearly always be in flight at its deadline, and
-    /// would be reported as "may have run".
+    /// When the first request began to wait for `serve`. All requests measure their wait from this
+    /// time, so that later attempts are refused immediately. If each attempt started its own wait,
+    /// a forwarded request would nearly always be waiting here when its deadline passed, and the
+    /// sender would have to report that it may have run.
     awaited_since: OnceLock<Instant>,
 }
 

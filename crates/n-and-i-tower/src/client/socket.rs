@@ -108,8 +108,9 @@ impl AsyncRead for Socket {
         if result.is_err() || (room > 0 && buffer.remaining() == room) {
             self.has_read_all = true;
             // The socket reports a reset only once. If a write has already received that error, the
-            // read sees a clean end of file. Report the reset again, so that a truncated response
-            // does not look complete if the end of the connection marks its end.
+            // read sees a clean end of file, so report the reset again here. Some responses have no
+            // length, and end when the connection closes. Without the error, such a response would
+            // look complete although it was truncated.
             if self.failed_write == Some(ErrorKind::ConnectionReset) {
                 return Poll::Ready(Err(ErrorKind::ConnectionReset.into()));
             }
