@@ -74,7 +74,7 @@ pub(crate) fn run(simulation: Simulation) -> io::Result<ExitCode> {
         }
     }
     if broken > 0 {
-        let alarm = format!("{broken} of {runs} runs broke the promise: see violation");
+        let alarm = format!("{broken} of {runs} runs broke an invariant: see the violation field");
         ignore_closed_pipe(writeln!(io::stderr(), "n-and-i: {alarm}"))?;
         return Ok(ExitCode::FAILURE);
     }

@@ -200,8 +200,9 @@ fn an_exclusivity_violation_is_reported_and_exits_with_1() {
     assert_eq!((code, lines.len()), (Some(1), runs), "{errors}");
     let violations = lines.iter().map(|line| json(line)["violation"].clone());
     let violations: Vec<_> = violations.filter(|violation| !violation.is_null()).collect();
+    let broken = violations.len();
     let alarm =
-        format!("n-and-i: {} of {runs} runs broke the promise: see violation", violations.len());
+        format!("n-and-i: {broken} of {runs} runs broke an invariant: see the violation field");
     assert_eq!(errors, alarm);
 
     let (code, lines, errors) = run(&[&["simulate", "--workers=4"], &options, &seeds]);

@@ -118,7 +118,7 @@ fn with_pairs_owner_of_reports_the_index_of_the_owner() {
     assert_eq!(code, Some(1));
     write_group(&server, None, ["2", "3"]);
     let (code, text) = seen("4711");
-    assert!(text.starts_with("no worker certainly has the task"), "{text}");
+    assert!(text.starts_with("cannot tell who has the task"), "{text}");
     assert_eq!(code, Some(1));
 }
 
