@@ -40,14 +40,14 @@
 //!                 let reply = notes.answer(table.as_ref(), &request, server_time());
 //!                 worker.handle_view_reply(clock(), number, reply);
 //!             }
-//!             // Each job has its own hold, so nothing else needs to be stopped.
+//!             // Stop the jobs that run under these holds, and then end the holds.
 //!             Output::Revoke(holds) => {
 //!                 for hold in holds {
 //!                     worker.end_hold(clock(), hold);
 //!                 }
 //!             }
 //!             Output::Report(diagnostic) => println!("{diagnostic:?}"),
-//!             _ => {} // news that needs no action
+//!             _ => {} // the other outputs need no action here
 //!         }
 //!     }
 //!     if let Some(hold) = worker.begin_hold(clock(), 7) {

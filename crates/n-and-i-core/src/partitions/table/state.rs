@@ -39,7 +39,7 @@ use crate::worker_id::WorkerId;
 ///         None | Some(Err(InvalidTable::Damaged { .. })) => None,
 ///         Some(table) => Some(table?),
 ///     };
-///     // A constant, because this database never loses a commit.
+///     // The server's identity can be a constant, because this database never loses a commit.
 ///     let server = Some(0);
 ///     let answer = Table::answer(&mut table, terms, request, at, server);
 ///     *row = table.map(|table| table.to_string());
