@@ -45,7 +45,7 @@ macro_rules! faults {
 }
 
 faults! {
-    /// A message has a heavy-tailed delay, up to more than an interval.
+    /// A message is delayed. Most delays are short, but some exceed an interval.
     SlowMessage "slow-message" 0.02,
     /// A request is lost before it reaches the server.
     LostRequest "lost-request" 0.01,
@@ -69,28 +69,28 @@ faults! {
     Refusal "refusal" 0.02,
     /// The server stalls, then executes the queued requests.
     ServerStop "server-stop" 0.02,
-    /// The server restarts empty.
+    /// The server restarts without any of its data.
     RestartEmpty "restart-empty" 0.02,
     /// The server loses its latest writes, up to some intervals' worth.
     Rollback "rollback" 0.02,
-    /// The server's clock steps, by 0.1 to 4 intervals, back or forth.
+    /// The server's clock steps forwards or backwards, by 0.1 to 4 intervals.
     ClockStep "clock-step" 0.02,
     /// The server's clock steps by too little for workers to detect reliably.
     SmallStep "small-step" 0.05,
     /// Just after a registration, the server's clock jumps ahead and a worker joins. Many workers
     /// may join and crash just before, and some requests may be dropped afterwards.
     LeapAndJoin "leap-and-join" 0.02,
-    /// The current interval's counter is lost.
+    /// The server loses the counter of the current interval's registrations.
     LoseOpen "lose-open" 0.05,
-    /// The previous interval's counter is lost.
+    /// The server loses the counter of the previous interval's registrations.
     LoseClosed "lose-closed" 0.05,
-    /// The group's guard key is lost.
+    /// The server loses the guard key, which holds the group's parameters.
     LoseGuard "lose-guard" 0.05,
-    /// Everything is lost.
+    /// The server loses all its data.
     Flush "flush" 0.02,
     /// A worker with another interval length tries to register for a while.
     OtherInterval "other-interval" 0.02,
-    /// Everything is lost just after a worker with another interval length was refused.
+    /// The server loses all its data just after refusing a worker with another interval length.
     LostAfterRefusal "lost-after-refusal" 0.02,
     /// For a while, the round trips of one worker or of all take 0.1 to 3 intervals.
     SlowLink "slow-link" 0.01,

@@ -256,7 +256,7 @@ impl Ledger {
             };
             let tasks = if self.has_partitions { "partitions" } else { "tasks" };
             let description = format!(
-                "processes {first} and {process} have one {what}, so they own the same {tasks}"
+                "processes {first} and {process} have the same {what}, so both own the same {tasks}"
             );
             self.fail(Problem::SharedId, None, description);
         }
