@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
 use n_and_i::Storage;
-use n_and_i_test_support::{Log, PostgresServer};
+use n_and_i_test_support::{Log, PostgresServer, has_run_without_system_roots};
 use sqlx::postgres::PgPoolOptions;
 use tokio::time::sleep;
 
@@ -16,6 +16,9 @@ use crate::{ask, execute, pool};
 
 #[tokio::test]
 async fn a_url_verifies_the_server_as_libpq_does() {
+    if has_run_without_system_roots() {
+        return;
+    }
     let (server, directory) = tls_only_server();
     let connect = async |mode: &str, root: &str| {
         // The certificate does not have this name.

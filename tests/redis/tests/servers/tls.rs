@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_lite::future::block_on;
 use n_and_i::Config;
 use n_and_i_redis::RedisRegistry;
-use n_and_i_test_support::{Group, Port, RedisCluster, RedisServer};
+use n_and_i_test_support::{Group, Port, RedisCluster, RedisServer, has_run_without_system_roots};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tempfile::TempDir;
 use tokio::time::timeout;
@@ -68,6 +68,9 @@ impl Files {
 
 #[tokio::test]
 async fn tls_works_with_a_private_certificate_authority_only_if_it_is_trusted() {
+    if has_run_without_system_roots() {
+        return;
+    }
     let (files, server, port) = (Files::new(), RedisServer::start(), Port::claim());
     files.enable_tls(&server, &port);
     server.command::<()>(&["CONFIG", "SET", "tls-auth-clients", "no"]);
@@ -95,6 +98,9 @@ async fn tls_works_with_a_private_certificate_authority_only_if_it_is_trusted() 
 
 #[tokio::test]
 async fn files_may_start_with_a_byte_order_mark() {
+    if has_run_without_system_roots() {
+        return;
+    }
     let (files, server, port) = (Files::new(), RedisServer::start(), Port::claim());
     files.enable_tls(&server, &port);
     for path in ["ca.crt", "client.crt", "client.key"].map(|name| files.path(name)) {
@@ -106,6 +112,9 @@ async fn files_may_start_with_a_byte_order_mark() {
 /// A URL that is shared with another service may name a key that only that service can read.
 #[tokio::test]
 async fn a_missing_key_is_not_blamed_for_a_wrong_server() {
+    if has_run_without_system_roots() {
+        return;
+    }
     let (files, server, port) = (Files::new(), RedisServer::start(), Port::claim());
     files.enable_tls(&server, &port);
     let foreign = Files::new();
@@ -119,6 +128,9 @@ async fn a_missing_key_is_not_blamed_for_a_wrong_server() {
 
 #[tokio::test]
 async fn a_missing_key_costs_a_worker_no_command() {
+    if has_run_without_system_roots() {
+        return;
+    }
     let (files, server, port) = (Files::new(), RedisServer::start(), Port::claim());
     files.enable_tls(&server, &port);
     server.command::<()>(&["CONFIG", "SET", "tls-auth-clients", "no"]);
@@ -132,6 +144,9 @@ async fn a_missing_key_costs_a_worker_no_command() {
 /// Outside a Tokio runtime, redis-rs connects through smol.
 #[test]
 fn connect_on_smol_sends_the_client_certificate_and_checks_the_server() {
+    if has_run_without_system_roots() {
+        return;
+    }
     let (files, server, port) = (Files::new(), RedisServer::start(), Port::claim());
     files.enable_tls(&server, &port);
     let registry = block_on(RedisRegistry::connect(files.url(&port))).unwrap();
@@ -149,6 +164,9 @@ fn connect_on_smol_sends_the_client_certificate_and_checks_the_server() {
 async fn a_group_outlives_the_urls_node_in_a_cluster_that_demands_client_certificates() {
     const URLS_NODE: usize = 0;
     const GROUPS_NODE: usize = 1;
+    if has_run_without_system_roots() {
+        return;
+    }
     let (files, mut cluster) = (Files::new(), RedisCluster::start());
     let ports = [(); 3].map(|()| Port::claim());
     for (node, port) in ports.iter().enumerate() {
