@@ -40,7 +40,7 @@
 //!                 let reply = notes.answer(table.as_ref(), &request, server_time());
 //!                 worker.handle_view_reply(clock(), number, reply);
 //!             }
-//!             // Stop the jobs that run under these holds, and then end the holds.
+//!             // Every job here has a hold of its own, so these holds can be ended at once.
 //!             Output::Revoke(holds) => {
 //!                 for hold in holds {
 //!                     worker.end_hold(clock(), hold);
