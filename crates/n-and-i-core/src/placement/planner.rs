@@ -10,9 +10,10 @@
 //! 4. If a worker gives up some of several equally heavy partitions, they are chosen to have evenly
 //!    spaced numbers, so that tasks with consecutive ids stay spread over the workers.
 //!
-//! Every move in steps 2 and 3 lowers the sum of `load² / weight` over the workers, so under
-//! constant load the moves eventually stop. These steps do only a limited amount of computation per
-//! plan, and the next plan continues where they left off.
+//! Every move in step 2, and every exchange as a whole in step 3, lowers the sum of
+//! `load² / weight` over the workers, so under constant load the moves eventually stop. These steps
+//! do only a limited amount of computation per plan, and the next plan continues where they left
+//! off.
 //!
 //! The planner uses these terms:
 //!

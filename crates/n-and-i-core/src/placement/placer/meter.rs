@@ -33,7 +33,8 @@ pub(super) struct LoadMeter {
 #[derive(Clone, Copy, Debug, Default)]
 struct Gauge {
     load: Load,
-    /// The amount recorded so far in the current period. `time` is how long it took to record.
+    /// The amount recorded so far in the current period. `time` is the length of time that this
+    /// amount covers.
     amount: f64,
     time: Duration,
     /// Whether the partition has counted as failing at any sample of the current period.

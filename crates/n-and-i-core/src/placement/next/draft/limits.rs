@@ -10,10 +10,10 @@ use super::Draft;
 use crate::placement::census::{Census, DecodedWorker};
 use crate::placement::planner::{self, Outcome, Worker};
 
-/// Failover gives no worker more than this multiple of its fair count, which is the number of
-/// partitions that it would have by weight alone. This limits how much work can pile up on one
-/// healthy worker. Two is the smallest factor that lets one of two equal workers take over all
-/// partitions of the other.
+/// When failover moves work away from a failing worker, it fills no other worker beyond this
+/// multiple of its fair count, which is the number of partitions that it would have by weight
+/// alone. This limits how much work can pile up on one healthy worker. Two is the smallest factor
+/// that lets one of two equal workers take over all partitions of the other.
 const MAX_FAIR_COUNTS: usize = 2;
 
 impl Draft {
