@@ -63,7 +63,8 @@ pub struct Lookup {
     /// answer. Wait for at most [`MAX_WAIT`], and then look the partition up again.
     ///
     /// This is set if the cache is empty or older than a lease (two intervals), and the store is
-    /// not known to be down.
+    /// not known to be down. The exception is a large group, whose reads are spread over time: it
+    /// is not set if this worker's read is postponed by more than `MAX_WAIT`.
     pub refresh: Option<Ticket>,
 }
 
