@@ -18,8 +18,8 @@ use super::random::random;
 ///
 /// Processes that are restored from the same memory snapshot also have the same key. If your
 /// processes can be restored in this way, check after each reply whether the `Machine` has a lease,
-/// and create a new key if it has none. A restored process starts without a live lease, so each one
-/// then gets its own key.
+/// and create a new key if it has none. Each restored process then gets its own key once the lease
+/// that it was restored with has ended. Until then, the processes own the same tasks.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct IdempotencyKey([u8; 16]);
 

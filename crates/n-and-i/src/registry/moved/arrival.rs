@@ -13,8 +13,9 @@ use n_and_i_core::partitions::{Answer, Era};
 pub(super) enum Arrival {
     /// The old registry has not answered the guard with this id yet.
     Unanswered(WorkerId),
-    /// The guard's own request has created the lease table. Either there was no table, or the old
-    /// group had left its table vacant.
+    /// The guard's own request has created the lease table. Usually there was no table, or the old
+    /// group had left its table vacant. The request may also have replaced a table of earlier
+    /// guards, for example one that had expired.
     CreatedTable,
     /// The check is complete, and later answers are ignored. If data is missing from now on, it has
     /// been lost, which does not suggest a wrong location.
@@ -34,8 +35,9 @@ impl Arrival {
             {
                 (Self::CreatedTable, false)
             }
-            // The new table is recovering (`is_filling`) only if there was no table before. If it
-            // replaced a vacant table, it knows that no lease is live, and skips recovery.
+            // If there was no table before, the new table is recovering (`is_filling`). If it
+            // replaced the old group's vacant table, it knows that no lease is live, and skips
+            // recovery.
             (Self::CreatedTable, Answer::Renewed(renewed)) => (Self::Judged, renewed.is_filling),
             // A request has failed or was repeated, so keep waiting for the first renewal.
             (Self::CreatedTable, Answer::NewEra { .. } | Answer::Stale) => (*self, false),

@@ -191,8 +191,8 @@ impl Counters {
     ///
     /// - If workers could use the count of the interval before the guard's, `closing` equals that
     ///   count.
-    /// - The interval after the guard's is starting for the first time, and not again because the
-    ///   clock has jumped back.
+    /// - The interval after the guard's is not `clock_peak`, the latest interval from which the
+    ///   clock has stepped back. That interval would now be starting for the second time.
     fn survives_rollback(&self, guard: &GuardKey, closing: Option<u32>) -> bool {
         let is_count_steady = guard.previous.is_none() || closing == guard.replicas;
         is_count_steady && self.clock_peak != Some(guard.interval + 1)
