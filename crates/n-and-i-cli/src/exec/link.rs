@@ -29,7 +29,7 @@ pub(super) const NEVER: Instant = Instant::from_nanos(u64::MAX);
 /// Builds the command for a child process with the given role, and returns it with the parent's end
 /// of the socket to that child. The command runs this same binary, even if its file has since been
 /// replaced.
-pub(super) fn below(role: &str) -> io::Result<(CommandWrap, UnixStream)> {
+pub(super) fn child_command(role: &str) -> io::Result<(CommandWrap, UnixStream)> {
     let path = if cfg!(target_os = "linux") {
         PathBuf::from("/proc/self/exe")
     } else {

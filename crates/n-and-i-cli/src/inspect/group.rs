@@ -55,7 +55,7 @@ impl History {
     /// intervals before the `open` one, oldest first.
     ///
     /// The last count that was recorded for an interval while it was open becomes its final count.
-    pub(super) fn learn(
+    pub(super) fn record(
         &mut self,
         length: u64,
         open: u64,

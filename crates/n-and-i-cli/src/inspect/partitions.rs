@@ -107,7 +107,7 @@ impl Leases {
 
     /// Returns the numbers of the recent closed intervals in which the group is known to have had
     /// its current size. These are the intervals since a partition last moved.
-    pub(super) fn same_since(&self) -> Vec<u64> {
+    pub(super) fn intervals_at_current_size(&self) -> Vec<u64> {
         let open = self.now() / self.micros();
         let size = self.size();
         let is_certain = self.is_settled()

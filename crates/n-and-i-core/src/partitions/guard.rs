@@ -296,7 +296,7 @@ impl Guard {
             let was_settled = mem::take(&mut self.is_settled);
             if self.steps_aside(request) {
                 let request = request.clone();
-                return Some(self.ask_for_nothing(check, request));
+                return Some(self.ask_and_withhold(check, request));
             }
             check.was_settled = was_settled;
         }
@@ -398,7 +398,7 @@ impl Guard {
             }
             (Verdict::Wait, None) => Step::Fail(Blocked::OldGroupRuns),
             (Verdict::Wait, Some(request)) if holds_nothing(&request) => {
-                self.ask_for_nothing(check, request)
+                self.ask_and_withhold(check, request)
             }
             (Verdict::Wait, Some(_)) => Step::Fail(Blocked::OldGroupIsBack),
         }
@@ -408,7 +408,7 @@ impl Guard {
     ///
     /// This keeps a waiting worker a member of the new group, so that it can start as soon as the
     /// old group ends.
-    fn ask_for_nothing(&self, check: &mut Check, mut request: Request) -> Step {
+    fn ask_and_withhold(&self, check: &mut Check, mut request: Request) -> Step {
         check.withholds = true;
         waiting::rewrite(&mut request, self.terms, check.was_settled);
         Step::AskNew(request)

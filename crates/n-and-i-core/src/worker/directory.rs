@@ -340,7 +340,7 @@ impl Directory {
 
     /// Returns the next request and its timeout. Report its outcome before you poll again.
     pub(super) fn poll_request(&mut self, now: Instant) -> Option<(ViewRequest, Duration)> {
-        if !self.is_refreshing() && now < self.pacing.rests_until() {
+        if !self.is_refreshing() && now < self.pacing.paused_until() {
             return None;
         }
         let mut action = self.schedule.poll_action(now);
@@ -374,7 +374,8 @@ impl Directory {
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        let next_refresh = self.schedule.poll_timeout().map(|at| at.max(self.pacing.rests_until()));
+        let next_refresh =
+            self.schedule.poll_timeout().map(|at| at.max(self.pacing.paused_until()));
         // If pacing has postponed a read, the current refresh is still waiting for it, and the next
         // refresh cannot start earlier. So the time of that read takes precedence.
         let deadlines = [self.pacing.read_at().or(next_refresh), self.suspects.poll_timeout()];

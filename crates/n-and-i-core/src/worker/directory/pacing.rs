@@ -57,7 +57,7 @@ pub(super) struct Pacing {
     reads: u8,
     /// The end of the pause after the latest request. No refresh starts before it, to relieve a
     /// slow store.
-    rests_until: Instant,
+    paused_until: Instant,
     /// When the postponed read of the whole view is due.
     read_at: Option<Instant>,
 }
@@ -75,7 +75,7 @@ impl Pacing {
             time_per_worker: Duration::MAX,
             read_cost: Duration::ZERO,
             reads: 0,
-            rests_until: Instant::ORIGIN,
+            paused_until: Instant::ORIGIN,
             read_at: None,
         }
     }
@@ -85,8 +85,8 @@ impl Pacing {
     }
 
     /// Returns the earliest time for the next refresh.
-    pub(super) const fn rests_until(&self) -> Instant {
-        self.rests_until
+    pub(super) const fn paused_until(&self) -> Instant {
+        self.paused_until
     }
 
     /// Returns when the postponed read is due, if there is one.
@@ -151,7 +151,7 @@ impl Pacing {
         self.round_trips.record(now.saturating_duration_since(self.sent_at));
         if self.is_large() {
             let rest = self.round_trips.shorter().saturating_mul(4).min(self.interval);
-            self.rests_until = now.saturating_add(rest);
+            self.paused_until = now.saturating_add(rest);
         }
     }
 

@@ -40,7 +40,7 @@ const MAX_IO_PERIOD: Duration = Duration::from_millis(100);
 /// However, the user may run the loop in a `join!` with a busy future that always uses up the whole
 /// budget. So after this many slices, the futures get their turns even without budget, because they
 /// must be able to notice a revocation.
-const PATIENCE: u8 = 8;
+const MAX_SLICES_WITHOUT_BUDGET: u8 = 8;
 
 /// What a set remembers from one slice to the next.
 #[derive(Default)]
@@ -68,7 +68,7 @@ enum Budget {
     Whole,
     /// What other futures have left, which may be nothing.
     Partial,
-    /// There is none, and the set has stopped waiting for it: see [`PATIENCE`].
+    /// There is none, and the set has stopped waiting for it: see [`MAX_SLICES_WITHOUT_BUDGET`].
     Ignored,
 }
 
@@ -92,7 +92,11 @@ impl TimeSlices {
             Budget::Whole
         } else {
             self.slices_without_budget = self.slices_without_budget.saturating_add(1);
-            if self.slices_without_budget <= PATIENCE { Budget::Partial } else { Budget::Ignored }
+            if self.slices_without_budget <= MAX_SLICES_WITHOUT_BUDGET {
+                Budget::Partial
+            } else {
+                Budget::Ignored
+            }
         };
         Slice { began: now, turns_left: waiting.min(MAX_TURNS), budget }
     }

@@ -171,7 +171,7 @@ impl Counters {
             guard.interval.checked_add(1) == Some(interval)
                 && guard.server == server
                 && replicas.is_some_and(|replicas| replicas >= guard.count)
-                && (server.is_some() || self.survives_rollback(guard, replicas))
+                && (server.is_some() || self.is_closing_count_usable(guard, replicas))
         });
         GuardKey {
             terms,
@@ -193,7 +193,7 @@ impl Counters {
     ///   count.
     /// - The interval after the guard's is not `clock_peak`, the latest interval from which the
     ///   clock has stepped back. That interval would now be starting for the second time.
-    fn survives_rollback(&self, guard: &GuardKey, closing: Option<u32>) -> bool {
+    fn is_closing_count_usable(&self, guard: &GuardKey, closing: Option<u32>) -> bool {
         let is_count_steady = guard.previous.is_none() || closing == guard.replicas;
         is_count_steady && self.clock_peak != Some(guard.interval + 1)
     }
