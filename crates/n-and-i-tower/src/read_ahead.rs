@@ -1,8 +1,8 @@
 //! Reads a small request body before the request takes its guard.
 //!
-//! A partition cannot be handed off while a request holds a guard on it. If the handler read the
-//! body while it holds the guard, one client with a stalled upload would make the requests for all
-//! keys of that partition wait.
+//! A partition's hand-off waits for the requests that hold a guard on it, for up to the drain
+//! timeout. If the handler read the body while it holds the guard, one client with a stalled upload
+//! would make the requests for all keys of that partition wait.
 //!
 //! Only a body of known length is read ahead. Any other body may be a stream, as in gRPC, where the
 //! client may wait for a response before it sends more.

@@ -2,7 +2,8 @@
 //!
 //! If no connection has room, one request opens a new connection, and the other requests wait for
 //! it. A connection is used only after the server has sent its settings. So if a server accepts a
-//! connection, but then closes it or stays silent, it has certainly not received any request.
+//! connection, but closes it or stays silent instead of sending its settings, it has certainly not
+//! received any request on that connection.
 
 use std::io::{self, ErrorKind};
 use std::pin::pin;
