@@ -192,7 +192,7 @@ fn public_terms(terms: partitions::Terms) -> Terms {
     Terms::new(Duration::from_millis(terms.interval_millis.into()), count)
 }
 
-/// Returns whether the worker has been drained, and is still running.
+/// Returns whether the worker has been drained. It may have gone silent since then.
 ///
 /// A worker that shuts down is in the same phase, but it is removed from the table when it releases
 /// its last partition. A drained worker stays in the table.
