@@ -59,7 +59,7 @@ fn soak(
     println!("{name:<42} {workers:>3} workers, seeds 1..={seed:<6} {done:>11} in {took:.1} s");
     let unsettled = unsettled.into_inner();
     if unsettled > 0 {
-        println!("  {unsettled} recovery periods ended with unowned tasks");
+        println!("  {unsettled} recovery periods ended before the group had settled");
     }
     Ok(done)
 }
