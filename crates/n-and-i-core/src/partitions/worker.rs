@@ -40,7 +40,8 @@
 //!                 let reply = notes.answer(table.as_ref(), &request, server_time());
 //!                 worker.handle_view_reply(clock(), number, reply);
 //!             }
-//!             // Every job here has a hold of its own, so these holds can be ended at once.
+//!             // End the holds that this output contains. That is safe to do at once, because
+//!             // every job in this example takes its own hold with `begin_hold`.
 //!             Output::Revoke(holds) => {
 //!                 for hold in holds {
 //!                     worker.end_hold(clock(), hold);
