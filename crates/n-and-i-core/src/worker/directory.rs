@@ -63,8 +63,9 @@ pub struct Lookup {
     /// answer. Wait for at most [`MAX_WAIT`], and then look the partition up again.
     ///
     /// This is set if the cache is empty or older than a lease (two intervals), and the store is
-    /// not known to be down. The exception is a large group, whose reads are spread over time: it
-    /// is not set if this worker's read is postponed by more than `MAX_WAIT`.
+    /// not known to be down. There is one exception. In a large group, the workers postpone their
+    /// reads of the store to spread them over time. If this worker's read is postponed by more than
+    /// `MAX_WAIT`, the field is `None`.
     pub refresh: Option<Ticket>,
 }
 

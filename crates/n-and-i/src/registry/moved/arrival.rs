@@ -14,8 +14,8 @@ pub(super) enum Arrival {
     /// The old registry has not answered the guard with this id yet.
     Unanswered(WorkerId),
     /// The guard's own request has created the lease table. Usually there was no table, or the old
-    /// group had left its table vacant. The request may also have replaced a table of earlier
-    /// guards, for example one that had expired.
+    /// group had left its table vacant. The request may also have replaced a table that earlier
+    /// guards had used, for example because that table had expired.
     CreatedTable,
     /// The check is complete, and later answers are ignored. If data is missing from now on, it has
     /// been lost, which does not suggest a wrong location.

@@ -192,7 +192,8 @@ impl Counters {
     /// - If workers could use the count of the interval before the guard's, `closing` equals that
     ///   count.
     /// - The interval after the guard's is not `clock_peak`, the latest interval from which the
-    ///   clock has stepped back. That interval would now be starting for the second time.
+    ///   clock has stepped back. If it were `clock_peak`, it would now be starting for the second
+    ///   time.
     fn is_closing_count_usable(&self, guard: &GuardKey, closing: Option<u32>) -> bool {
         let is_count_steady = guard.previous.is_none() || closing == guard.replicas;
         is_count_steady && self.clock_peak != Some(guard.interval + 1)
