@@ -3,13 +3,16 @@
 #![cfg(not(feature = "rustls"))]
 
 use n_and_i_postgres::PostgresRegistry;
-use n_and_i_test_support::PostgresServer;
+use n_and_i_test_support::{PostgresServer, has_run_without_system_roots};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use rustls::ClientConfig;
 use rustls::crypto::CryptoProvider;
 
 #[tokio::test]
 async fn connecting_with_tls_leaves_the_default_rustls_provider_to_the_application() {
+    if has_run_without_system_roots() {
+        return;
+    }
     // sqlx verifies the first certificate. It refuses the second, for which our tunnel takes over.
     for is_ca in [IsCa::NoCa, IsCa::Ca(BasicConstraints::Unconstrained)] {
         let key = KeyPair::generate().unwrap();
