@@ -29,8 +29,10 @@ impl Assignment {
     }
 }
 
-/// The time in which work under an outdated [`Assignment`] may finish, from
-/// [`Worker::open_drain_window`]. Pass it to [`Worker::drain_window_deadline`] of the same worker.
+/// The time in which work under an outdated [`Assignment`] may finish.
+///
+/// [`Worker::open_drain_window`] returns this. Pass it to [`Worker::drain_window_deadline`] of the
+/// same worker.
 #[derive(Clone, Copy, Debug)]
 pub struct DrainWindow {
     /// How often the worker's lease had expired when the assignment was read. One more expiry

@@ -12,10 +12,10 @@ use crate::worker_id::WorkerId;
 
 /// The lease table of one group. A registry stores it, and applies each request to it atomically.
 ///
-/// The registry's clock times waiting periods, such as how long a departed member's share is
-/// reserved. If the store can detect its own data loss, exclusive ownership never depends on that
-/// clock, so the clock may step, or change in a failover. For other stores, see the conditions in
-/// [`answer`](Table::answer).
+/// The table uses the registry's clock to measure waiting periods, such as how long a departed
+/// member's share is reserved. If the store can detect its own data loss, exclusive ownership never
+/// depends on that clock, so the clock may step, or change in a failover. For other stores, see the
+/// conditions in [`answer`](Table::answer).
 ///
 /// A store without a clock, such as a compare-and-set store, can use each worker's wall clock.
 ///
