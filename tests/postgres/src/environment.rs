@@ -112,7 +112,11 @@ async fn parse_url_comes_as_close_to_libpq_as_sqlx_can() {
     check(&format!("{url}?sslmode=verify-full"), &root, "connected, warnings: 0");
 
     let empty = [("PGSSLCERT", "")];
-    check(&alias("sslmode=require"), &empty, r#"PGSSLCERT="" from the environment gives no"#);
+    check(
+        &alias("sslmode=require"),
+        &empty,
+        r#"PGSSLCERT="" from the environment does not provide"#,
+    );
     check(&url, &empty, "unset it");
     let plain = TestDatabase::create();
     check(&plain.url(), &empty, "connected");
