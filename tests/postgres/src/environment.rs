@@ -8,7 +8,7 @@ use std::process::Command;
 use std::{env, fs};
 
 use n_and_i_postgres::{ConnectError, PostgresRegistry, SettingOrigin, UrlError, parse_url};
-use n_and_i_test_support::{Log, TestDatabase};
+use n_and_i_test_support::{Log, TestDatabase, isolate};
 use sqlx::PgPool;
 
 use crate::url::{connect, tls_only_server};
@@ -22,7 +22,7 @@ fn outcome(test: &str, url: &str, home: &Path, variables: &[(&str, &str)]) -> St
     let mut child = Command::new(env::current_exe().unwrap());
     child.args(["--exact", test, "--nocapture"]).current_dir(home);
     child.env_clear().env("HOME", home).env(CHILD_URL, url).envs(variables.iter().copied());
-    let output = child.output().unwrap();
+    let output = isolate(&mut child).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
