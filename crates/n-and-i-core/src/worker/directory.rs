@@ -63,9 +63,11 @@ pub struct Lookup {
     /// answer. Wait for at most [`MAX_WAIT`], and then look the partition up again.
     ///
     /// This is set if the cache is empty or older than a lease (two intervals), and the store is
-    /// not known to be down. There is one exception. In a large group, the workers postpone their
-    /// reads of the store to spread them over time. If this worker's read is postponed by more than
-    /// `MAX_WAIT`, the field is `None`.
+    /// not known to be down. There are two exceptions, in which the field is `None`:
+    ///
+    /// - The partition is [out of range](Miss::OutOfRange).
+    /// - This worker has postponed its read of the store by more than `MAX_WAIT`. In a large group,
+    ///   the workers postpone their reads to spread them over time.
     pub refresh: Option<Ticket>,
 }
 
