@@ -198,4 +198,4 @@ mixed_groups!(release_869f397, Build::Of869f397);
 mixed_groups!(release_e2be5b0, Build::OfE2be5b0);
 mixed_groups!(release_bbe39788, Build::OfBbe39788);
 mixed_groups!(release_bb351fdb, Build::OfBb351fdb);
-mixed_groups!(release_76f9aa68, Build::Of76f9aa68);
+mixed_groups!(release_7358a4d9, Build::Of7358a4d9);

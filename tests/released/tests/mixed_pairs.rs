@@ -1,4 +1,4 @@
-//! Workers built from `76f9aa68` and current ones share a group with pairs.
+//! Workers built from `7358a4d9` and current ones share a group with pairs.
 
 use std::env;
 use std::process::Command;
@@ -56,7 +56,7 @@ fn tasks_stay_exclusive_through_a_rollout_and_a_rollback_on_a_server_without_an_
 }
 
 fn roll_out_and_back(server: &RedisServer) {
-    let released = released_build("PROGRAMS_76F9AA68");
+    let released = released_build("PROGRAMS_7358A4D9");
     let proxy = FaultProxy::start(server.port());
     let mut group = Processes::default();
     let replace_oldest = |group: &mut Processes, programs: &str| {
@@ -99,7 +99,7 @@ fn long_jobs_stay_exclusive_through_a_rollout_and_a_rollback_on_a_slow_link() {
 /// Each old worker is told to stop just as it begins a job, so its drain usually outlasts its
 /// successor's standby period. Once the group runs, registrations take `round_trip`.
 fn roll_out_and_back_with_long_jobs(round_trip: Duration) {
-    let released = released_build("LONG_JOBS_76F9AA68");
+    let released = released_build("LONG_JOBS_7358A4D9");
     let server = RedisServer::start();
     let proxy = FaultProxy::start(server.port());
     let url = format!("redis://127.0.0.1:{}", proxy.port());

@@ -34,8 +34,8 @@ pub(crate) enum Build {
     OfBbe39788,
     /// `limited-worker` with the crates of `bb351fdb`.
     OfBb351fdb,
-    /// `limited-worker` with the crates of `76f9aa68`.
-    Of76f9aa68,
+    /// `limited-worker` with the crates of `7358a4d9`.
+    Of7358a4d9,
     /// `balanced-worker` with the current crates.
     Current,
     /// `limited-worker` with the current crates.
@@ -57,7 +57,7 @@ impl Build {
             Self::OfE2be5b0 => (released("PROGRAMS_E2BE5B0"), Some("limited-worker")),
             Self::OfBbe39788 => (released("PROGRAMS_BBE39788"), Some("limited-worker")),
             Self::OfBb351fdb => (released("PROGRAMS_BB351FDB"), Some("limited-worker")),
-            Self::Of76f9aa68 => (released("PROGRAMS_76F9AA68"), Some("limited-worker")),
+            Self::Of7358a4d9 => (released("PROGRAMS_7358A4D9"), Some("limited-worker")),
             Self::Current => (env!("CARGO_BIN_EXE_balanced-worker").to_owned(), None),
             Self::CurrentLimited => (programs.to_owned(), Some("limited-worker")),
             Self::CurrentEmbedded => (programs.to_owned(), Some("embedded-worker")),

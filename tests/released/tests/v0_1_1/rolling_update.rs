@@ -137,8 +137,8 @@ fn replicas_of_bb351fdb_and_current_ones_forward_to_each_other_in_an_upgrade_and
 
 #[test]
 #[ignore = "needs builds of the releases: SEARCHES=1 tests/run"]
-fn replicas_of_76f9aa68_and_current_ones_forward_to_each_other_in_an_upgrade_and_a_rollback() {
-    upgrade_and_roll_back("PROGRAMS_76F9AA68");
+fn replicas_of_7358a4d9_and_current_ones_forward_to_each_other_in_an_upgrade_and_a_rollback() {
+    upgrade_and_roll_back("PROGRAMS_7358A4D9");
 }
 
 /// Upgrades from the build that an environment variable names, and rolls back to it.
