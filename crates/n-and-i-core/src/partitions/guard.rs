@@ -5,15 +5,6 @@
 //! the old workers know nothing about the move. So each new worker also holds a lease under the old
 //! name in the old registry. This lease is managed by the worker's [`Guard`].
 //!
-//! The guards form a group of their own, with parameters that no real service uses. A registry
-//! refuses workers whose parameters differ from the group's, so the old registry admits either the
-//! guards or the old workers, never both. While a guard's lease lasts, the old workers are refused.
-//!
-//! A worker renews its guard's lease before each request to the new registry. The guard's lease
-//! therefore outlasts the lease that the worker gets from that request.
-//!
-//! A [`Locator`] decides which of the two registries answers owner lookups during the move.
-//!
 //! Wrap each of the worker's requests in a [`Check`], and perform the guard's [steps](Step) until
 //! one of them ends the check:
 //!
@@ -68,6 +59,15 @@
 //! assert!(guard.may_own());
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! The guards form a group of their own, with parameters that no real service uses. A registry
+//! refuses workers whose parameters differ from the group's, so the old registry admits either the
+//! guards or the old workers, never both. While a guard's lease lasts, the old workers are refused.
+//!
+//! A worker renews its guard's lease before each request to the new registry. The guard's lease
+//! therefore outlasts the lease that the worker gets from that request.
+//!
+//! A [`Locator`] decides which of the two registries answers owner lookups during the move.
 
 mod locator;
 mod membership;

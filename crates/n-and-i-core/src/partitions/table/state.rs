@@ -12,15 +12,6 @@ use crate::worker_id::WorkerId;
 
 /// The lease table of one group. A registry stores it, and applies each request to it atomically.
 ///
-/// The table uses the registry's clock to measure waiting periods, such as how long a departed
-/// member's share is reserved. If the store can detect its own data loss, exclusive ownership never
-/// depends on that clock, so the clock may step, or change in a failover. For other stores, see the
-/// conditions in [`answer`](Table::answer).
-///
-/// A store without a clock, such as a compare-and-set store, can use each worker's wall clock.
-///
-/// # In a database of your own
-///
 /// Any transactional database can store the table as text, in one row per group. In one
 /// transaction, lock the row, read the clock, call [`answer`](Table::answer), and write the text
 /// back. All of the logic runs in the worker:
@@ -58,6 +49,15 @@ use crate::worker_id::WorkerId;
 /// Return the answer only after the transaction has committed. The stored text has several lines,
 /// and takes about 70 bytes per worker. You can delete it when the table [is
 /// abandoned](Table::is_abandoned).
+///
+/// # The clock
+///
+/// The table uses the registry's clock to measure waiting periods, such as how long a departed
+/// member's share is reserved. If the store can detect its own data loss, exclusive ownership never
+/// depends on that clock, so the clock may step, or change in a failover. For other stores, see the
+/// conditions in [`answer`](Table::answer).
+///
+/// A store without a clock, such as a compare-and-set store, can use each worker's wall clock.
 #[doc(alias = "LeaseTable")]
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Table {

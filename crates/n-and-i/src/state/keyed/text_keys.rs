@@ -8,6 +8,23 @@ use super::{KeyedState, StateError, Storage, Watch};
 impl<S: Storage<Key = String>> KeyedState<S> {
     /// Calls [`update`](Self::update) with a copy of `key`.
     ///
+    /// ```
+    /// # use n_and_i::{BoxError, KeyedState, Storage};
+    /// # async fn example(
+    /// #     stock: KeyedState<impl Storage<Key = String, Value = u64>>,
+    /// # ) -> Result<(), BoxError> {
+    /// let reserve = stock.update_str("sku-17", |count| {
+    ///     *count = count.checked_sub(1).ok_or("sold out")?;
+    ///     Ok::<_, &str>(*count)
+    /// });
+    /// match reserve.await? {
+    ///     Ok(count) => println!("the reservation is stored, and {count} are left"),
+    ///     Err(reason) => println!("the closure has refused the change: {reason}"),
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
     /// # Errors
     /// As for `update`.
     pub async fn update_str<T, E>(
@@ -19,6 +36,16 @@ impl<S: Storage<Key = String>> KeyedState<S> {
     }
 
     /// Calls [`read`](Self::read) with a copy of `key`.
+    ///
+    /// ```
+    /// # use n_and_i::{KeyedState, StateError, Storage};
+    /// # async fn example(
+    /// #     stock: KeyedState<impl Storage<Key = String, Value = u64>>,
+    /// # ) -> Result<(), StateError> {
+    /// let is_in_stock = stock.read_str("sku-17", |count| *count > 0).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     ///
     /// # Errors
     /// As for `read`.

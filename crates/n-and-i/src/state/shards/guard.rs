@@ -46,6 +46,23 @@ impl<S> Shard<S> {
     /// Runs `access` on the state, unless the guard has expired. Whatever it writes is part of the
     /// final save.
     ///
+    /// ```
+    /// # use std::collections::HashMap;
+    /// # use n_and_i::{ShardError, Shards};
+    /// # async fn example(shards: Shards<HashMap<String, u64>>) -> Result<(), ShardError> {
+    /// # let page = "/pricing";
+    /// let shard = shards.local(page).await?;
+    /// let count = shard.with(|views| {
+    ///     let count = views.entry(page.to_owned()).or_default();
+    ///     *count += 1;
+    ///     *count
+    /// })?;
+    /// // Acknowledge the write only now that `with` has returned `Ok`.
+    /// println!("{page} has {count} views");
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
     /// The partition's state is locked while `access` runs, so keep the closure short. If `access`
     /// panics, the state is still served and saved, with whatever changes the closure had made.
     ///
