@@ -1,0 +1,180 @@
+//! The levels, fields and limits of the warnings about a registry, a configuration or a loop.
+
+use std::sync::{Arc, Mutex};
+use std::task::Poll;
+use std::time::Duration;
+
+use n_and_i::{
+    Config, Peers, Refused, Registered, RegistrationError, Registry, Request, Terms, Warning,
+    discover,
+};
+use n_and_i_test_support::manual::{
+    Driver, INTERVAL, Protocol, Time, change, config, partitioned, poll_change, start, start_with,
+};
+use n_and_i_test_support::{Link, Log, Server};
+
+use super::{LEASED, logging};
+
+/// Returns the warnings and errors since the previous call.
+fn take_warnings(log: &Log) -> Vec<String> {
+    let mut lines = log.take_lines();
+    lines.retain(|line| line.starts_with("WARN") || line.starts_with("ERROR"));
+    lines
+}
+
+/// A link that adds reports to the reply to its next registration.
+#[derive(Clone)]
+struct Reporting {
+    link: Link,
+    next: Arc<Mutex<(Option<Warning>, Option<Refused>)>>,
+}
+
+impl Reporting {
+    /// Returns a worker that has read its lease, and that registers once per interval from now on.
+    fn settled(config: Config) -> (Self, Driver, Peers) {
+        let (time, interval) = (Time::default(), config.group().interval());
+        let registry = Self { link: Server::on(time.clone()).link(), next: Arc::default() };
+        let (mut peers, driver) = discover(registry.clone(), time.clone(), config);
+        let mut driver = Driver::of(&time, driver);
+        driver.run(3 * interval);
+        assert!(change(&mut peers).lease().is_some());
+        (registry, driver, peers)
+    }
+}
+
+impl Registry for Reporting {
+    fn kind(&self) -> &'static str {
+        "reporting"
+    }
+
+    async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
+        let mut registered = self.link.register(request).await?;
+        (registered.warning, registered.refused) = std::mem::take(&mut *self.next.lock().unwrap());
+        Ok(registered)
+    }
+}
+
+#[test]
+fn each_kind_of_warning_from_the_registry_is_logged_once() {
+    let (log, _logging) = logging();
+    let (registry, mut driver, _peers) = Reporting::settled(config());
+    let set_back = |millis| Warning::ClockSetBack { by: Duration::from_millis(millis) };
+    for warning in [set_back(2_500), set_back(900), Warning::TwoPrimaries, Warning::TwoPrimaries] {
+        *registry.next.lock().unwrap() = (Some(warning), None);
+        driver.run(INTERVAL);
+    }
+    let expected = [
+        "WARN fencing tokens are behind by=2.5s group=virtual",
+        "WARN server does not prevent two primaries group=virtual",
+    ];
+    assert_eq!(take_warnings(&log), expected);
+}
+
+#[test]
+fn the_same_refusal_is_logged_again_only_after_a_silence_of_ten_minutes_and_four_intervals() {
+    for (seconds, silent_intervals) in [(10, 60), (300, 4)] {
+        let (log, _logging) = logging();
+        let interval = Duration::from_secs(seconds);
+        let (registry, mut driver, _peers) =
+            Reporting::settled(Config::new("feeds", interval).unwrap());
+        log.take_lines();
+        let mut report_after = |intervals: u32, workers| {
+            driver.run((intervals - 1) * interval);
+            let terms = Terms::new(Duration::from_secs(2), Some(7));
+            *registry.next.lock().unwrap() = (None, Some(Refused { workers, terms }));
+            driver.run(interval);
+            take_warnings(&log)
+        };
+        let expected = [format!(
+            "WARN workers refused configured=7 partitions at an interval of 2s group=feeds \
+             shares_by=pairs at an interval of {seconds}s workers=3"
+        )];
+        assert_eq!(report_after(1, 3), expected);
+        for _ in 0..2 {
+            assert_eq!(report_after(silent_intervals - 1, 3), [""; 0]);
+        }
+        assert_eq!(report_after(silent_intervals, 3), expected);
+        assert_eq!(report_after(1, 4).len(), 1, "a different report must be logged at once");
+        assert_eq!(report_after(1, 3), [""; 0]);
+    }
+}
+
+#[test]
+fn a_worker_with_pairs_ends_with_an_error_if_its_registry_does_not_serve_pairs() {
+    struct PartitionsOnly;
+    impl Registry for PartitionsOnly {
+        fn kind(&self) -> &'static str {
+            "partitions only"
+        }
+        fn serves_pairs(&self) -> bool {
+            false
+        }
+    }
+    let (log, _logging) = logging();
+    let time = Time::default();
+    let (mut peers, driver) = discover(PartitionsOnly, time.clone(), config());
+    assert!(Driver::of(&time, driver).poll(), "the driver must end");
+
+    let status = peers.handle().status();
+    let error = status.last_error.unwrap();
+    assert!(matches!(*error, RegistrationError::Configuration(_)) && !status.is_ready, "{error}");
+    let expected = [
+        format!("ERROR worker cannot start error={error} group=virtual"),
+        "INFO discover stopped group=virtual reason=stopped".to_owned(),
+    ];
+    assert_eq!(log.take_lines()[1..], expected);
+    assert!(change(&mut peers).lease().is_none());
+    assert!(matches!(poll_change(&mut peers), Poll::Ready(None)));
+}
+
+#[test]
+fn the_legacy_protocol_warns_that_it_shares_by_count_only_if_the_user_asked_for_balancing() {
+    let singleton = Config::singleton("virtual", INTERVAL).unwrap();
+    for (config, has_asked) in [
+        (partitioned(), false),
+        (singleton.clone(), false),
+        (singleton.with_load_balancing(), true),
+        (partitioned().with_weight(2).unwrap(), true),
+        (partitioned().with_weight(2).unwrap().without_load_balancing(), false),
+    ] {
+        let (log, _logging) = logging();
+        let (_time, _registry, mut driver, _peers) = start_with(config, Protocol::Legacy);
+        driver.run(LEASED);
+        let warning = "WARN shares by count group=virtual reason=no_view \
+                       why=the registry does not store plans";
+        assert_eq!(take_warnings(&log), has_asked.then_some(warning).as_slice());
+    }
+}
+
+#[test]
+fn a_change_is_late_only_if_it_is_read_over_a_quarter_of_an_interval_after_the_drain_deadline() {
+    for (late_millis, expected) in [(2_500, None), (2_501, Some("2.501s"))] {
+        let (log, _logging) = logging();
+        let (time, registry, mut driver, mut peers) = start();
+        driver.run(LEASED);
+        let window = change(&mut peers).lease().unwrap().drain_window();
+        registry.cut();
+        driver.run(window.remaining() + Duration::from_millis(late_millis));
+        assert!(time.reading() > window.deadline());
+        change(&mut peers);
+        let warning = log.find("change was read late");
+        assert!(warning.iter().all(|event| event.level == tracing::Level::WARN));
+        assert_eq!(warning.as_ref().map(|event| &*event.fields["late"]), expected);
+    }
+}
+
+/// With pairs, a job may take two intervals.
+#[test]
+fn an_unread_lease_is_reported_after_a_minute_or_two_intervals_if_that_is_longer() {
+    for (seconds, limit_seconds) in [(10, 60), (50, 100)] {
+        let (log, _logging) = logging();
+        let config = Config::new("feeds", Duration::from_secs(seconds)).unwrap();
+        let (_time, _registry, mut driver, _peers) = start_with(config, Protocol::Current);
+        // The lease comes after two and a half intervals.
+        driver.run(Duration::from_secs(seconds * 5 / 2 + limit_seconds - 1));
+        assert_eq!(take_warnings(&log), [""; 0]);
+        driver.run(Duration::from_secs(1));
+        let warning = log.find("lease is not read").expect("the warning must be due");
+        assert_eq!((warning.level, &*warning.fields["owned"]), (tracing::Level::WARN, "0 of 1"));
+    }
+}
