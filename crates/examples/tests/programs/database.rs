@@ -65,7 +65,7 @@ impl Database {
             "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
             WHERE datname = current_database() AND pid <> pg_backend_pid()",
         );
-        eventually("a write fails on a read-only connection", || has_failed().then_some(()));
+        eventually("the service notices the read-only database", || has_failed().then_some(()));
         set_read_only(false);
     }
 
