@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use futures_lite::future::block_on;
 use n_and_i::{
-    Config, MemoryRegistry, RegistrationError, Registry, Reply, Request, ServerTime, Stamp,
+    Config, HandOff, Left, MemoryRegistry, RegistrationError, Registry, Reply, Request, ServerTime,
+    Stamp, WorkerId,
 };
+use n_and_i_core::{News, Pair, Place, Share};
 
 /// A registry, and its clock in seconds.
 fn registry() -> (MemoryRegistry, Arc<AtomicU64>) {
@@ -98,4 +100,33 @@ fn groups_that_have_expired_are_forgotten_when_another_begins() {
         let groups = format!("{registry:?}");
         assert_eq!(groups.contains("{a}:"), is_kept, "{groups}");
     }
+}
+
+/// Returns whether a standby with the configuration `successor` gets the place of a lone worker,
+/// which has released it this many seconds after its announcement.
+fn gets_place(successor: &Config, seconds: u64) -> bool {
+    let ((registry, clock), config) = (registry(), config("a"));
+    let [leaver, standby] = [1, 2].map(WorkerId::from_u128);
+    let announcement = registry.hand_off(config.group(), leaver, HandOff::Announce);
+    let announced = block_on(announcement).unwrap().at;
+    let [.., Reply { interval, stamp, .. }] = [1000, 1010, 1020, 1030].map(|at| {
+        clock.store(at, Ordering::Relaxed);
+        register(&registry, &config, at.into(), None).unwrap()
+    });
+
+    clock.store(1000 + seconds, Ordering::Relaxed);
+    let pair = Pair::new(0, 1).unwrap();
+    let share = Share::new(pair, pair);
+    let place = Place { interval, stamp, index: 0, replicas: 1, share, stage: 100 };
+    let left = Left { place, announced, between: [announced, ServerTime::MAX] };
+    block_on(registry.release(config.group(), leaver, left));
+    let reply = block_on(registry.hand_off(successor.group(), standby, HandOff::StandBy));
+    matches!(reply.unwrap().news, News::Place { .. })
+}
+
+#[test]
+fn a_place_is_handed_over_only_within_three_intervals_and_to_a_standby_with_the_same_gap() {
+    assert!(gets_place(&config("a"), 30));
+    assert!(!gets_place(&config("a"), 31));
+    assert!(!gets_place(&config("a").with_gap(0.2).unwrap(), 30));
 }
