@@ -1,4 +1,4 @@
-//! `exec` shares its output streams with the program, so it never writes only a part of a line.
+//! `exec` shares its output streams with the program, so it must write whole lines.
 
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixDatagram;
@@ -16,7 +16,8 @@ fn log_lines_and_relayed_lines_are_each_written_with_a_single_write() {
     reader.set_nonblocking(true).unwrap();
     let output = || OwnedFd::from(writer.try_clone().unwrap());
     let options = ["--partitions=1", "--restart=never", "--json-lines"];
-    let script = "printf 'two '; sleep 0.1; echo parts";
+    // The program starts before the worker has tasks, so it first waits for a message about them.
+    let script = "read -r; printf 'two '; sleep 0.1; echo parts";
     let mut command = shell(&server, LONG_INTERVAL, &options, script);
     let mut exec = spawn(command.stdout(output()).stderr(output()));
 
