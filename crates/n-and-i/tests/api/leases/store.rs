@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use n_and_i::partitions::{Answer, Request, Table};
 use n_and_i::{Group, LeaseStore, RegistrationError, Registry, discover};
-use n_and_i_test_support::Server;
 use n_and_i_test_support::manual::{Driver, INTERVAL, Time, change, config};
+use n_and_i_test_support::{Log, Server};
 
 use super::partitioned;
 
@@ -53,6 +53,17 @@ fn a_shared_store_passes_the_partitions_of_a_crashed_worker_to_its_successor() {
         lease
     });
     assert!(!first.may_finish() && first.token() < second.token());
+}
+
+#[test]
+fn load_balancing_warns_that_it_shares_by_count_on_a_store_without_plans() {
+    let (time, log) = (Time::default(), Log::default());
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let config = partitioned(4).with_load_balancing();
+    let (_peers, driver) = discover(OneTable::on(&time), time.clone(), config);
+    Driver::of(&time, driver).run(5 * INTERVAL);
+    let event = log.find("shares by count").unwrap();
+    assert_eq!((event.level, &*event.fields["reason"]), (tracing::Level::WARN, "no_view"));
 }
 
 #[test]

@@ -1,0 +1,120 @@
+//! Answers of a registry under which a worker must not work.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures_lite::future::{block_on, poll_once};
+use n_and_i::partitions::{Answer, Era, PartitionSet, Request};
+use n_and_i::{
+    Group, Owner, Partitions, Peers, RegistrationError, Registry, ServerTime, WorkerId, discover,
+};
+use n_and_i_test_support::Link;
+use n_and_i_test_support::manual::{Driver, INTERVAL, Workers, change};
+
+use super::partitioned;
+
+/// Changes the answers of a working registry.
+struct Tampered {
+    link: Link,
+    tamper: fn(&Request, Answer) -> Answer,
+    may_own: Arc<AtomicBool>,
+}
+
+impl Tampered {
+    /// Adds a worker with this registry and four partitions to the group.
+    fn join(self, group: &mut Workers<Partitions>) {
+        let (peers, driver) = discover(self, group.time.clone(), partitioned(4));
+        group.drivers.push(Driver::of(&group.time, driver));
+        group.peers.push(peers);
+    }
+}
+
+impl Registry for Tampered {
+    fn kind(&self) -> &'static str {
+        "tampered"
+    }
+
+    fn keeps_leases(&self) -> bool {
+        true
+    }
+
+    async fn lease(&self, group: &Group, request: Request) -> Result<Answer, RegistrationError> {
+        let answer = self.link.lease(group, request.clone()).await?;
+        Ok((self.tamper)(&request, answer))
+    }
+
+    fn may_own(&self, _: WorkerId) -> bool {
+        self.may_own.load(Ordering::Relaxed)
+    }
+}
+
+fn gets_permit(peers: &Peers<Partitions>, id: i32) -> bool {
+    matches!(block_on(poll_once(peers.handle().owner_of(&id))), Some(Ok(Owner::Local(_))))
+}
+
+#[test]
+fn an_unusable_answer_grants_nothing_and_is_not_reported_as_a_timeout() {
+    let stale: fn(&Request, Answer) -> Answer = |_, _| Answer::Stale;
+    let always_a_new_era = |request: &Request, _| {
+        let era = Era { by: request.number, at: ServerTime::from_micros(1) };
+        Answer::NewEra { era, number: 1, is_sure: true }
+    };
+    let out_of_range = |_: &Request, mut answer| {
+        if let Answer::Renewed(renewed) = &mut answer
+            && let Some(granted) = &mut renewed.has
+        {
+            granted.partitions = PartitionSet::all(5);
+        }
+        answer
+    };
+    for (tamper, cause) in [
+        (stale, "newer request"),
+        (always_a_new_era, "lost its data"),
+        (out_of_range, "partition 4"),
+    ] {
+        let mut group = Workers::new(partitioned(4));
+        let may_own = Arc::new(AtomicBool::new(true));
+        Tampered { link: group.registry.clone(), tamper, may_own }.join(&mut group);
+        group.pass(4 * INTERVAL);
+        assert!(change(&mut group.peers[0]).lease().is_none(), "{cause}");
+        let error = group.peers[0].handle().last_error().unwrap().to_string();
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn a_worker_uses_a_grant_only_while_the_registry_says_that_it_may_own() {
+    let (mut group, may_own) = (Workers::new(partitioned(4)), Arc::new(AtomicBool::new(false)));
+    let link = group.registry.clone();
+    Tampered { link, tamper: |_, answer| answer, may_own: Arc::clone(&may_own) }.join(&mut group);
+    group.pass(4 * INTERVAL);
+    assert!(change(&mut group.peers[0]).lease().is_none());
+    assert!(!gets_permit(&group.peers[0], 0));
+
+    may_own.store(true, Ordering::Relaxed);
+    group.pass(INTERVAL / 2);
+    let lease = change(&mut group.peers[0]).lease().unwrap();
+    assert_eq!(lease.partitions(), [0, 1, 2, 3]);
+    assert!(gets_permit(&group.peers[0], 0));
+
+    // The worker may not use the smaller grant, but must not keep the larger lease either.
+    may_own.store(false, Ordering::Relaxed);
+    group.join();
+    group.pass(5 * INTERVAL);
+    assert_eq!(change(&mut group.peers[1]).lease().unwrap().partitions().len(), 2);
+    assert!(!lease.may_finish(), "the old lease must have ended");
+    assert!(change(&mut group.peers[0]).lease().is_none());
+}
+
+#[test]
+fn a_worker_whose_driver_stalls_issues_permits_only_until_its_lease_ends() {
+    let mut group = Workers::new(partitioned(4));
+    group.join();
+    group.pass(4 * INTERVAL);
+    let remaining = change(&mut group.peers[0]).lease().unwrap().remaining();
+    let instant = std::time::Duration::from_nanos(1);
+    group.time.pass(remaining.saturating_sub(instant), || {});
+    assert!(gets_permit(&group.peers[0], 0));
+    group.time.pass(instant, || {});
+    assert!(!gets_permit(&group.peers[0], 0));
+}
