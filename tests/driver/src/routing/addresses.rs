@@ -8,6 +8,7 @@ use n_and_i_tokio::Handle;
 use tracing::subscriber::set_default;
 
 use super::{Starts, owners, run_each};
+use crate::fixtures::events::logged;
 
 /// Starts a worker that joins at once and looks owners up.
 async fn member(registry: &Link, address: &str) -> Handle {
@@ -26,8 +27,7 @@ async fn a_wildcard_address_is_logged_once() {
         run_each(registry.join(address));
     }
     pass(60.0).await;
-    assert_eq!(log.count("address is a wildcard"), 1);
-    assert_eq!(log.find("address is a wildcard").unwrap().fields["address"], "http://[::]:80");
+    assert_eq!(logged(&log, "address is a wildcard"), ["WARN address=http://[::]:80 group=feeds"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -39,9 +39,8 @@ async fn a_shared_address_is_logged_once_by_its_workers_and_by_a_gateway() {
         member(&registry, address).await;
     }
     pass(45.0).await;
-    assert_eq!(log.count("address is shared"), 2);
-    let fields = log.find("address is shared").unwrap().fields;
-    assert_eq!((&*fields["address"], &*fields["workers"]), ("service:80", "2"));
+    let warning = "WARN address=service:80 group=feeds workers=2";
+    assert_eq!(logged(&log, "address is shared"), [warning; 2]);
     let gateway = registry.gateway(4);
     gateway.refresh_owners().await.unwrap();
     member(&registry, "another:80").await;
