@@ -18,6 +18,8 @@ enum Outage {
     ClientTimeout,
     /// The server executes the poll.
     LostReply,
+    /// The worker's Redis user lacks a permission.
+    Denied,
 }
 
 /// A link on which only polls fail, so that no registration can report the outage.
@@ -47,6 +49,7 @@ impl Registry for PollLink {
             None => self.link.hand_off(group, worker, message).await,
             Some(Outage::Silence) => pending().await,
             Some(Outage::ClientTimeout) => Err(RegistrationError::Unknown("timed out".into())),
+            Some(Outage::Denied) => Err(RegistrationError::Configuration("NOPERM".into())),
             Some(Outage::LostReply) => {
                 self.link.hand_off(group, worker, message).await?;
                 Err(RegistrationError::Unknown("connection reset".into()))
@@ -100,6 +103,43 @@ async fn a_standby_reports_unanswered_polls_until_one_succeeds() {
 #[tokio::test(start_paused = true)]
 async fn a_refused_worker_reports_unanswered_polls_and_then_its_refusal_again() {
     assert_outages_show(6).await;
+}
+
+/// Returns the warnings and errors since the previous call.
+fn take_warnings(log: &Log) -> Vec<String> {
+    let mut lines = log.take_lines();
+    lines.retain(|line| line.starts_with("WARN") || line.starts_with("ERROR"));
+    lines
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_whose_hand_offs_are_denied_warns_and_still_works() {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let outage = Arc::new(Mutex::new(Some(Outage::Denied)));
+    let worker = start(&PollLink { link: Server::new().link(), outage }, 5);
+    pass(60.0).await;
+    assert_eq!(worker.status().state, WorkerState::Active);
+    let expected = "WARN hand-off failed \
+                    error=a configuration problem prevents registration: NOPERM group=feeds";
+    assert_eq!(take_warnings(&log), [expected]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_announcement_of_a_stop_is_not_reported_as_a_failed_registration() {
+    for outage in [Outage::Silence, Outage::ClientTimeout] {
+        let log = Log::default();
+        let _logging = tracing::subscriber::set_default(log.clone());
+        let link = PollLink { link: Server::new().link(), outage: Arc::default() };
+        link.link.enable_hand_offs();
+        let [leaver, _neighbour] = [(); 2].map(|()| start(&link, 5));
+        pass(60.0).await;
+        *link.outage.lock().unwrap() = Some(outage);
+        leaver.shutdown();
+        pass(10.0).await;
+        assert_eq!(leaver.status().state, WorkerState::Stopped);
+        assert_eq!(take_warnings(&log), [""; 0]);
+    }
 }
 
 #[tokio::test(start_paused = true)]
