@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
-use n_and_i::{DrainWindow, Handle, Instant, Lease, Partitions, Peers};
+use n_and_i::{DrainWindow, Handle, Instant, Lease, LookupError, Partitions, Peers};
 use n_and_i_test_support::manual::{
     DRAINED, Driver, INTERVAL, Protocol, Time, change, partitioned, poll_change, start_with,
 };
@@ -56,6 +56,13 @@ fn a_worker_keeps_its_lease_on_the_partitions_that_a_newcomer_does_not_take() {
     driver.run(INTERVAL / 2);
     assert!(!whole.may_finish() && !window.is_open());
     assert!(lease.is_live() && lease.may_finish());
+}
+
+#[test]
+fn a_lookup_fails_even_for_a_key_that_the_worker_owns() {
+    let (_time, _registry, _driver, peers, _lease) = alone();
+    let owner = futures_lite::future::block_on(peers.handle().owner_of(&1));
+    assert!(matches!(owner, Err(LookupError::NoView { registry: "link" })), "{owner:?}");
 }
 
 #[test]
