@@ -189,7 +189,7 @@ fn abandoning_a_key_returns_an_error_to_every_waiting_caller() {
 }
 
 #[test]
-fn the_backoff_grows_although_the_loads_between_failed_saves_succeed() {
+fn the_backoff_grows_until_a_save_succeeds_although_the_loads_in_between_do() {
     let mut key = Key::loaded();
     for millis in [50, 100, 200, 400, 800, 1000, 1000] {
         key.increment('a');
@@ -200,6 +200,11 @@ fn the_backoff_grows_although_the_loads_between_failed_saves_succeed() {
         key.start_job();
         key.end_job(JobOutcome::Loaded(10, 1));
         assert!(!key.schedule());
+    }
+    for (outcome, millis) in [(JobOutcome::Saved(2), None), (ambiguous(), Some(50))] {
+        key.increment('a');
+        key.start_job();
+        assert_eq!(key.end_job(outcome), millis.map(Duration::from_millis));
     }
 }
 

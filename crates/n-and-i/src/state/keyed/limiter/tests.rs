@@ -37,6 +37,10 @@ impl Subject {
         }
     }
 
+    fn end_oldest(&mut self, end: CallEnd) {
+        self.limiter.handle_end(self.now, TIMEOUT, self.running.remove(0), end);
+    }
+
     /// Ends all running calls after this time, and returns how many start in their place.
     fn round(&mut self, millis: u64, end: CallEnd) -> usize {
         self.now = self.now.saturating_add(Duration::from_millis(millis));
@@ -84,6 +88,51 @@ fn the_concurrency_limit_rises_while_no_call_returns_even_after_it_was_lowered()
     subject.add(100);
     subject.pass(1_000);
     assert_eq!(subject.running.len(), 18);
+}
+
+#[test]
+fn a_timeout_lowers_the_limit_unless_a_later_call_was_answered_quickly() {
+    for (latency, limit) in [(5_000, 50), (5_001, 12)] {
+        let mut subject = Subject::with_loads(1);
+        let hanging = subject.running.remove(0);
+        subject.pass(100);
+        subject.add(1);
+        subject.pass(latency);
+        subject.end_oldest(CallEnd::Succeeded);
+        subject.pass(9_900 - latency);
+        subject.limiter.handle_end(subject.now, TIMEOUT, hanging, CallEnd::TimedOut);
+        subject.add(100);
+        assert_eq!(subject.running.len(), limit);
+    }
+}
+
+#[test]
+fn a_lowered_limit_returns_to_fifty_even_with_one_call_at_a_time() {
+    let mut subject = Subject::with_loads(1);
+    subject.pass(10_000);
+    subject.end_oldest(CallEnd::TimedOut);
+    for _ in 0..100 {
+        subject.add(1);
+        subject.pass(10);
+        subject.end_oldest(CallEnd::Succeeded);
+    }
+    // The time without calls does not count towards a stall, which would raise the limit.
+    subject.pass(900);
+    subject.add(100);
+    subject.pass(900);
+    assert_eq!(subject.running.len(), 50);
+}
+
+#[test]
+fn with_a_fixed_limit_a_stall_starts_no_more_calls_and_delays_no_refusal() {
+    let mut subject = Subject::with_loads(51);
+    subject.limiter.fixed_limit = NonZeroUsize::new(50);
+    subject.pass(500);
+    subject.add(30);
+    for (millis, refused) in [(500, 0), (8_999, 0), (1, 31)] {
+        subject.pass(millis);
+        assert_eq!((subject.running.len(), subject.refused), (50, refused));
+    }
 }
 
 #[test]
