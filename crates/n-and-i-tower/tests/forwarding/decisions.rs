@@ -3,8 +3,8 @@
 use std::convert::Infallible;
 use std::future::pending;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use http::{Request, Response, StatusCode};
@@ -16,6 +16,7 @@ use tower::{Layer, ServiceExt, service_fn};
 
 use crate::group::{Group, hand_over, key_of, layer, status_and_text};
 use crate::servers::never_local;
+use crate::transport::{send, sized};
 
 const SECOND: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -96,15 +97,28 @@ async fn a_refused_request_is_served_locally_with_its_body_when_the_partition_ar
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_receiver_reads_a_refused_body_for_a_while_so_that_the_connection_is_not_reset() {
+async fn by_default_a_body_of_up_to_1_mib_is_sent_again() {
+    let (_owner, forward) = Group::with_owner("a:1").await;
+    let refusing = delivering(forward.clone(), &forward).with_timeout(2 * SECOND);
+    for (length, is_replayed) in [(1 << 20, true), ((1 << 20) + 1, false)] {
+        let request = Request::post("/key").body(sized(length)).unwrap();
+        let response = send(&refusing, request).await;
+        let error = response.extensions().get::<ForwardError>().unwrap();
+        assert_eq!(matches!(error, ForwardError::NoOwner { .. }), is_replayed, "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_receiver_reads_a_refused_body_for_two_seconds_so_that_the_connection_is_not_reset() {
     let receiver = layer(&Group::new().bystander()).layer(service_fn(never_local));
     let (mut sender, body) = Channel::<bytes::Bytes>::new(1);
     let request = Request::post("/key").header("n-and-i-forwarded", "/").body(body).unwrap();
     assert_eq!(receiver.oneshot(request).await.unwrap().status(), 421);
     for _ in 0..3 {
+        sleep(SECOND * 65 / 100).await;
         sender.send_data("more".into()).await.unwrap();
     }
-    sleep(3 * SECOND).await;
+    sleep(SECOND / 10).await;
     assert!(sender.send_data("more".into()).await.is_err());
 }
 
@@ -146,6 +160,35 @@ async fn only_a_repeatable_request_is_retried_when_its_unresponsive_owner_is_rep
     };
     let (once, repeated, ()) = tokio::join!(ask(&once, "/key"), ask(&repeatable, "/key"), moved);
     assert_eq!((once.0.as_u16(), repeated.0.as_u16()), (504, 200));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeatable_request_leaves_a_slow_owner_only_for_a_successor_and_with_its_whole_body() {
+    for (is_replaced, replay_limit, expected) in
+        [(false, 3, ["a:1"].as_slice()), (true, 3, &["a:1", "b:1"]), (true, 2, &["a:1"])]
+    {
+        let group = Group::new();
+        let (owner, successor) = (group.owner("a:1").await, group.join("b:1"));
+        successor.handle().force_drain().unwrap();
+        let (addresses, attempts) = mpsc::channel();
+        let slow = service_fn(move |request: Request<Body>| {
+            addresses.send(request.uri().authority().unwrap().to_string()).unwrap();
+            async move {
+                request.into_body().collect().await.unwrap();
+                sleep(10 * SECOND).await;
+                Ok::<_, Infallible>(Response::new(Body::default()))
+            }
+        });
+        let forward = layer(&group.bystander()).with_client(slow).with_retry_if(|_| true);
+        let forward = forward.with_replay_limit(replay_limit);
+        let answer = tokio::spawn(async move { ask(&forward, "/key").await });
+        sleep(SECOND).await;
+        if is_replaced {
+            hand_over(&owner, &successor).await;
+        }
+        assert_eq!(answer.await.unwrap().0, 200);
+        assert_eq!(attempts.try_iter().collect::<Vec<_>>(), expected);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -152,11 +152,12 @@ async fn with_headers(address: &str, target: &str, count: usize) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_with_99_headers_and_a_response_with_150_are_forwarded() {
+async fn a_request_with_99_headers_and_a_response_with_1000_are_forwarded() {
     let describe = async |_: Extension<Shard<String>>, request: Request| {
         let seen = format!("{} with {}", request.uri(), request.headers().len());
         let mut response = Response::builder().header("seen", seen);
-        for number in 0..150 {
+        // The server adds `content-length` and `date`.
+        for number in 0..997 {
             response = response.header("set-cookie", number);
         }
         response.body(String::new()).unwrap()
@@ -167,8 +168,9 @@ async fn a_request_with_99_headers_and_a_response_with_150_are_forwarded() {
         for count in [98, 99] {
             let response = with_headers(&address, target, count).await;
             assert!(response.contains(&format!("seen: {target} with {count}\r\n")), "{response}");
-            assert_eq!(response.matches("set-cookie").count(), 150);
+            assert_eq!(response.matches("set-cookie").count(), 997);
         }
+        assert!(with_headers(&address, target, 100).await.starts_with("HTTP/1.1 431"));
     }
 }
 

@@ -16,7 +16,8 @@ use tokio::time::{Instant, sleep};
 use tower::{ServiceExt, service_fn};
 
 use crate::decisions::ask;
-use crate::group::{key_of, status_and_text};
+use crate::group::{Group, key_of, status_and_text, until_owner_of_first_partition};
+use crate::transport::send;
 
 const ADDRESSES: [&str; 3] = ["a:1", "b:1", "c:1"];
 const SETTLING: Duration = Duration::from_secs(30);
@@ -125,6 +126,17 @@ async fn every_replica_reports_a_missing_call_to_serve() {
         assert!(text.contains("must call `KeyedState::serve`"), "{text}");
     }
     assert_eq!(started_at.elapsed(), TIMEOUT);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_owner_that_has_never_served_refuses_a_forwarded_request_after_half_of_its_timeout() {
+    let peers = Group::new().discover("a:1", 1);
+    until_owner_of_first_partition(&peers.handle()).await;
+    let owner = typed_layer(KeyedState::new(peers.handle(), MemoryStorage::new()));
+    let request = Request::post("/7").header("n-and-i-forwarded", "/").body(Body::default());
+    let started_at = Instant::now();
+    let response = send(&owner, request.unwrap()).await;
+    assert_eq!((response.status().as_u16(), started_at.elapsed()), (421, TIMEOUT / 2));
 }
 
 #[tokio::test(start_paused = true)]

@@ -19,10 +19,12 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tower::{Layer, ServiceExt, service_fn};
 
+use crate::bodies::{End, Script, receive};
 use crate::clock::PacedClock;
 use crate::decisions::{ask, delivering, handler};
-use crate::group::{Group, crash, hand_over, layer};
+use crate::group::{Group, Worker, crash, hand_over, layer, until_owner_of_first_partition};
 use crate::servers::{front, listen};
+use crate::transport::send;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -127,6 +129,8 @@ async fn retries_to_a_worker_that_keeps_refusing_back_off() {
 async fn a_request_gets_503_at_once_when_too_many_are_already_waiting() {
     let group = Group::new();
     let (owner, successor) = (group.owner("a:1").await, group.bystander());
+    // So many requests would take long to run.
+    assert!(format!("{:?}", layer(&successor)).contains("waiting_limit: 10000,"), "the default");
     let (forward, _) = Network::attach(layer(&successor).with_waiting_limit(3), Duration::ZERO);
     let waiting: Vec<_> = (0..3).map(|_| spawn_request(&forward)).collect();
     sleep(SECOND).await;
@@ -220,8 +224,16 @@ async fn a_stalled_upload_does_not_delay_a_hand_off() {
     }
 }
 
+async fn echo(request: Request<Body>) -> io::Result<Response<Body>> {
+    Ok(Response::new(request.into_body()))
+}
+
 /// Starts an HTTP/2 upload of `frames` times 16 KiB. Returns how many frames have been read.
-fn spawn_upload(layer: &ForwardLayer, frames: usize) -> (JoinHandle<usize>, Arc<AtomicUsize>) {
+fn spawn_upload(
+    layer: &ForwardLayer,
+    frames: usize,
+    headers: &[(&str, &str)],
+) -> (JoinHandle<usize>, Arc<AtomicUsize>) {
     let read = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&read);
     let data = stream::repeat_with(move || {
@@ -231,11 +243,11 @@ fn spawn_upload(layer: &ForwardLayer, frames: usize) -> (JoinHandle<usize>, Arc<
     let trailers = Frame::trailers(HeaderMap::from_iter([(http::header::ETAG, 1.into())]));
     let body =
         StreamBody::new(data.take(frames).chain(stream::iter([trailers])).map(io::Result::Ok));
-    let request = Request::post("/key").version(Version::HTTP_2).body(body).unwrap();
-    let echo = service_fn(async |request: Request<Body>| {
-        io::Result::Ok(Response::new(request.into_body()))
-    });
-    let response = layer.layer(echo).oneshot(request);
+    let mut request = Request::post("/key").version(Version::HTTP_2);
+    for &(name, value) in headers {
+        request = request.header(name, value);
+    }
+    let response = layer.layer(service_fn(echo)).oneshot(request.body(body).unwrap());
     let length = tokio::spawn(async move {
         let all = response.await.unwrap().into_body().collect().await.unwrap();
         assert!(all.trailers().is_some());
@@ -254,18 +266,24 @@ async fn uploads_waiting_for_an_owner_are_buffered_within_a_memory_budget_and_ar
     // Each upload stops at 1 MiB. After 64 of them, only the first frame is read.
     let mut uploads = Vec::new();
     for expected in [[FRAMES_PER_MIB; 64].as_slice(), &[1]].concat() {
-        let (upload, read) = spawn_upload(&forward, 2 * FRAMES_PER_MIB);
+        let (upload, read) = spawn_upload(&forward, 2 * FRAMES_PER_MIB, &[]);
         sleep(SECOND / 100).await;
         assert_eq!(read.load(Ordering::SeqCst), expected);
         uploads.push(upload);
     }
+
+    // Without room to read it ahead, a small body is streamed.
+    let small = Script::new(&[b"ab", b"cd"], End::Complete).with_length(4);
+    let request = Request::post("/key").body(Body::new(small)).unwrap();
+    let response = send(&forward.clone().with_client(service_fn(echo)), request).await;
+    assert_eq!(receive(response.into_body()).await, (b"abcd".into(), End::Complete));
 
     // A cancelled request returns its part of the budget.
     for upload in uploads.drain(1..) {
         upload.abort();
     }
     sleep(SECOND / 100).await;
-    let (short, read) = spawn_upload(&forward, 3);
+    let (short, read) = spawn_upload(&forward, 3, &[]);
     sleep(SECOND / 100).await;
     assert_eq!(read.load(Ordering::SeqCst), 3);
 
@@ -274,28 +292,48 @@ async fn uploads_waiting_for_an_owner_are_buffered_within_a_memory_budget_and_ar
     assert_eq!(uploads.remove(0).await.unwrap(), 2 << 20);
 }
 
-/// A body that announces its length and never arrives.
-struct Announced(u64);
+#[tokio::test(start_paused = true)]
+async fn an_owner_that_is_still_loading_buffers_only_256_kib_of_a_forwarded_upload() {
+    let peers = Group::new().discover("a:1", 1);
+    until_owner_of_first_partition(&peers.handle()).await;
+    let loading = layer(&Worker::new(peers.handle()));
+    let (_upload, read) = spawn_upload(&loading, 128, &[("n-and-i-forwarded", "/")]);
+    sleep(SECOND).await;
+    assert_eq!(read.load(Ordering::SeqCst), 16);
+}
 
-impl http_body::Body for Announced {
-    type Data = bytes::Bytes;
-    type Error = io::Error;
-
-    fn poll_frame(
-        self: std::pin::Pin<&mut Self>,
-        _: &mut std::task::Context<'_>,
-    ) -> std::task::Poll<Option<io::Result<http_body::Frame<Self::Data>>>> {
-        std::task::Poll::Pending
-    }
-
-    fn size_hint(&self) -> http_body::SizeHint {
-        http_body::SizeHint::with_exact(self.0)
+#[tokio::test(start_paused = true)]
+async fn a_body_keeps_its_trailers_when_it_is_read_ahead_prefetched_or_replayed() {
+    for (version, is_sized, is_read_by_attempt) in [
+        (Version::HTTP_2, true, false),
+        (Version::HTTP_2, false, false),
+        (Version::HTTP_11, false, true),
+    ] {
+        let group = Group::new();
+        let (owner, successor) = (group.owner("a:1").await, group.bystander());
+        let refuse = service_fn(move |request: Request<Body>| async move {
+            if is_read_by_attempt {
+                receive(request.into_body()).await;
+            }
+            Err::<Response<Body>, _>(io::Error::from(io::ErrorKind::ConnectionRefused))
+        });
+        let body = Script::new(&[b"ab", b"c"], End::grpc_status(0));
+        let body = if is_sized { body.with_length(3) } else { body };
+        let request = Request::post("/key").version(version).body(body).unwrap();
+        let response = tokio::spawn(
+            layer(&successor).with_client(refuse).layer(service_fn(echo)).oneshot(request),
+        );
+        sleep(SECOND).await;
+        hand_over(&owner, &successor).await;
+        let received = receive(response.await.unwrap().unwrap().into_body()).await;
+        assert_eq!(received, (b"abc".into(), End::grpc_status(0)), "{version:?}, {is_sized}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_a_small_body_of_known_length_is_read_before_the_handler_runs() {
     let owner = Group::new().owner("a:1").await;
+    let announced = |length| Body::new(Script::new(&[], End::Stall).with_length(length));
     for is_forwarded in [false, true] {
         let request = |method: &str, body: Body| {
             let mut request = Request::builder().method(method).uri("/key");
@@ -304,14 +342,14 @@ async fn only_a_small_body_of_known_length_is_read_before_the_handler_runs() {
             }
             request.body(body).unwrap()
         };
-        let small = request("POST", Body::new(Announced(64 << 10)));
+        let small = request("POST", announced(64 << 10));
         let response = layer(&owner).layer(service_fn(handler)).oneshot(small).await.unwrap();
         assert_eq!(response.status(), 408);
         assert!(matches!(response.extensions().get(), Some(ForwardError::SlowRequestBody { .. })));
 
         let (_sender, stream) = Channel::<bytes::Bytes>::new(1);
-        let large = request("POST", Body::new(Announced((64 << 10) + 1)));
-        let tunnel = request("CONNECT", Body::new(Announced(1)));
+        let large = request("POST", announced((64 << 10) + 1));
+        let tunnel = request("CONNECT", announced(1));
         for request in [large, tunnel, request("POST", Body::new(stream))] {
             let ignoring = service_fn(async |_| io::Result::Ok(Response::new("ok".to_owned())));
             let response = layer(&owner).layer(ignoring).oneshot(request).await.unwrap();

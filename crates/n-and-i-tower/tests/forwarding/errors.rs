@@ -1,0 +1,183 @@
+//! What a caller and an operator learn when the layer gives up. In virtual time.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use http::{Request, Response};
+use n_and_i::Config;
+use n_and_i_test_support::Log;
+use n_and_i_tokio::TestRegistry;
+use n_and_i_tower::{Body, ForwardError, ForwardLayer};
+use tokio::time::{Instant, sleep, timeout};
+use tower::{BoxError, Layer, ServiceExt, service_fn};
+
+use crate::bodies::{End, Script, receive};
+use crate::cuts::Reply;
+use crate::decisions::{ask, delivering};
+use crate::group::{Group, key_of, layer, status_and_text};
+use crate::servers::never_local;
+use crate::telemetry::reports::Reports;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn replying(layer: &ForwardLayer, reply: Reply) -> ForwardLayer {
+    layer.clone().with_client(service_fn(move |_| reply.perform()))
+}
+
+/// Gives the layer an owner that reads each upload to its end or its error, and then replies.
+fn reading_first(layer: &ForwardLayer, reply: fn() -> Option<Response<Body>>) -> ForwardLayer {
+    layer.clone().with_client(service_fn(move |request: Request<Body>| async move {
+        receive(request.into_body()).await;
+        reply().ok_or_else(|| BoxError::from("the connection broke"))
+    }))
+}
+
+fn refusal() -> Option<Response<Body>> {
+    let response = Response::builder().status(421).header("n-and-i-forwarded", "not-owner");
+    response.body(Body::default()).ok()
+}
+
+async fn call(layer: &ForwardLayer, headers: &[(&str, &str)], body: Script) -> Response<Body> {
+    let mut request = Request::post("/key");
+    for &(name, value) in headers {
+        request = request.header(name, value);
+    }
+    layer.layer(service_fn(never_local)).oneshot(request.body(body).unwrap()).await.unwrap()
+}
+
+const GRPC: (&str, &str) = ("content-type", "application/grpc");
+
+#[tokio::test(start_paused = true)]
+async fn each_error_has_its_documented_status_grpc_code_and_outcome() {
+    let reports = Reports::default();
+    let _capturing = reports.capture();
+    let group = Group::new();
+    let _owner = group.owner("a:1").await;
+    let (forward, stopped) = (layer(&group.bystander()), group.bystander());
+    stopped.handle().stop();
+    let pairs = TestRegistry::new().discover(Config::new("pairs", SECOND).unwrap()).unwrap();
+    let negative = ForwardLayer::new(Group::new().join_with_partitions("a:1", 4), |_| Some(-1));
+    let (refused, broken) = (reading_first(&forward, refusal), reading_first(&forward, || None));
+    let unreachable = replying(&forward, Reply::ConnectError(ErrorKind::TimedOut));
+    let bad_address = replying(&Group::with_owner("no-port").await.1, Reply::Answer);
+
+    let whole: fn() -> Script = || Script::new(&[b"abc"], End::Complete);
+    let cut_off: fn() -> Script = || Script::new(&[b"abc"], End::Error);
+    let small_cut_off: fn() -> Script = || Script::new(&[b"abc"], End::Error).with_length(4);
+    let stalled: fn() -> Script = || Script::new(&[b"abc"], End::Stall).with_length(4);
+    let did_not_run = (503, "14", "not-executed");
+    for (variant, layer, body, (status, code, outcome)) in [
+        ("NoOwner", unreachable.clone(), whole, did_not_run),
+        ("TooManyWaiting", unreachable.with_waiting_limit(0), whole, did_not_run),
+        ("NotReplayable", refused.clone().with_replay_limit(2), whole, did_not_run),
+        ("Lookup(Stopped", replying(&layer(&stopped), Reply::Answer), whole, did_not_run),
+        ("TimedOut", replying(&forward, Reply::Silence), whole, (504, "4", "unknown")),
+        ("Broken", broken.clone(), whole, (502, "2", "unknown")),
+        // The last attempt did not run, but the first one may have.
+        (
+            "Broken",
+            broken.clone().with_retry_if(|_| true).with_replay_limit(2),
+            whole,
+            (502, "2", "unknown"),
+        ),
+        ("RequestBody", broken.clone(), cut_off, (400, "13", "invalid")),
+        ("RequestBody", refused, cut_off, (400, "13", "invalid")),
+        ("RequestBody", broken.clone(), small_cut_off, (400, "13", "invalid")),
+        ("SlowRequestBody", broken, stalled, (408, "14", "invalid")),
+        ("Lookup(NoPartition", negative, whole, (400, "3", "invalid")),
+        (
+            "Lookup(Pairs",
+            ForwardLayer::new(pairs.handle(), key_of),
+            whole,
+            (500, "14", "not-executed"),
+        ),
+        ("BadAddress", bad_address, whole, (500, "14", "not-executed")),
+    ] {
+        let plain = call(&layer, &[], body()).await;
+        let grpc = call(&layer, &[GRPC, ("grpc-timeout", "40S")], body()).await;
+        for response in [&plain, &grpc] {
+            let error = response.extensions().get::<ForwardError>().unwrap();
+            assert!(format!("{error:?}").starts_with(variant), "{error:?} must be {variant}");
+        }
+        assert_eq!(reports.take_counts(), format!("{outcome}=2"), "{variant}");
+
+        let message = plain.extensions().get::<ForwardError>().unwrap().to_string();
+        assert_eq!(plain.headers()["content-type"], "text/plain; charset=utf-8");
+        assert_eq!(status_and_text(plain).await, (status.try_into().unwrap(), message));
+        assert_eq!(grpc.status(), 200);
+        assert_eq!(grpc.headers()["grpc-status"], code, "{variant}");
+        assert_eq!(grpc.headers()["content-type"], GRPC.1);
+        assert!(grpc.headers().contains_key("grpc-message"));
+    }
+}
+
+/// Clients take a plain 504, as older versions of the layer send it, for `UNAVAILABLE`.
+#[tokio::test(start_paused = true)]
+async fn an_owners_504_becomes_deadline_exceeded_only_for_a_grpc_call_without_a_status() {
+    let (_owner, forward) = Group::with_owner("a:1").await;
+    let plain: fn() -> _ = || Response::builder().status(504).body(Body::default()).ok();
+    let with_status: fn() -> _ =
+        || Response::builder().status(504).header("grpc-status", 5).body(Body::default()).ok();
+    for (headers, reply, expected) in [
+        (&[GRPC][..], plain, (200, Some("4"))),
+        (&[GRPC], with_status, (504, Some("5"))),
+        (&[], plain, (504, None)),
+    ] {
+        let body = Script::new(&[], End::Complete);
+        let response = call(&reading_first(&forward, reply), headers, body).await;
+        let code = response.headers().get("grpc-status").map(|code| code.to_str().unwrap());
+        assert_eq!((response.status().as_u16(), code), expected);
+        assert_eq!(response.extensions().get::<ForwardError>().is_some(), expected.0 == 200);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_grpc_call_waits_for_an_owner_for_the_layers_timeout_and_runs_for_its_own() {
+    let (_owner, forward) = Group::with_owner("a:1").await;
+    let refuse = Reply::ConnectError(ErrorKind::ConnectionRefused);
+    for (reply, headers, seconds) in [
+        (refuse, &[GRPC, ("grpc-timeout", "50S")][..], 30),
+        (refuse, &[GRPC, ("grpc-timeout", "5S")], 5),
+        (Reply::Silence, &[GRPC, ("grpc-timeout", "50S")], 50),
+        (Reply::Silence, &[("grpc-timeout", "50S")], 30),
+    ] {
+        let (layer, start) = (replying(&forward, reply), Instant::now());
+        let response = call(&layer, headers, Script::new(&[b"abc"], End::Complete)).await;
+        assert_eq!(start.elapsed().as_secs(), seconds, "{reply:?} {headers:?}");
+        let Some(ForwardError::NoOwner { timeout, .. } | ForwardError::TimedOut { timeout }) =
+            response.extensions().get()
+        else {
+            panic!("{response:?} must be a timeout");
+        };
+        assert_eq!(*timeout, Duration::from_secs(seconds));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_worker_warns_of_a_live_owner_that_requests_do_not_reach_until_one_does() {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let (_owner, forward) = Group::with_owner("a:1").await;
+    let (_stranger, elsewhere) = Group::with_owner("a:1").await;
+    let (_malformed_owner, malformed) = Group::with_owner("no-port").await;
+    let warnings_after_requests = async |layer: ForwardLayer| {
+        log.take_lines();
+        for _ in 0..30 {
+            timeout(SECOND / 10, ask(&layer, "/key")).await.ok();
+            sleep(SECOND / 5).await;
+        }
+        (log.count("peer is unreachable"), log.count("peer is no longer unreachable"))
+    };
+
+    for failing in [
+        replying(&forward, Reply::ConnectError(ErrorKind::TimedOut)),
+        delivering(forward.clone(), &replying(&elsewhere, Reply::Answer)),
+    ] {
+        assert_eq!(warnings_after_requests(failing).await, (1, 0));
+        assert_eq!(warnings_after_requests(reading_first(&forward, refusal)).await, (0, 1));
+    }
+    for reply in [Reply::Silence, Reply::Break] {
+        assert_eq!(warnings_after_requests(replying(&forward, reply)).await, (0, 0), "{reply:?}");
+    }
+    assert_eq!(warnings_after_requests(replying(&malformed, Reply::Answer)).await, (1, 0));
+}
