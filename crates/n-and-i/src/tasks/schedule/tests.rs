@@ -158,6 +158,21 @@ fn an_outage_costs_two_calls_per_backoff_step_and_one_call_ends_it() {
 }
 
 #[test]
+fn a_new_failure_is_retried_after_a_second_however_long_an_earlier_one_lasted() {
+    let all: Batch = (0..8).collect();
+    let (none, one) = (Batch::new(), Batch::from([3]));
+    // Each case has the partitions that are still bad after an outage, and those that fail next.
+    for (still_bad, next_bad) in [(&one, &all), (&none, &all), (&none, &one)] {
+        let mut bench = Bench::new(8, []);
+        for bad in [&one, &one, &one, &all, &all, &all, still_bad, next_bad] {
+            bench.bad.clone_from(bad);
+            bench.round();
+        }
+        assert_eq!(bench.pause(), 1, "{still_bad:?}, then {next_bad:?}");
+    }
+}
+
+#[test]
 fn an_outage_that_ends_before_the_probe_needs_no_bisection() {
     let mut bench = Bench { latency: TIMEOUT, ..Bench::new(63, 0..63) };
     bench.now = bench.schedule.due();
