@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use n_and_i::partitions::{Answer, Machine, Output, Request, Terms};
-use n_and_i::scripts::Call;
+use n_and_i::scripts::{self, Call};
 use n_and_i::{Group, Instant, LeaseStore, RegistrationError, Registry, Stamp, WorkerId};
 use n_and_i_test_support::Server;
 use n_and_i_test_support::paused::{pairs, partitions};
@@ -29,6 +29,17 @@ impl LeaseStore for Unreachable {
     }
 }
 
+impl scripts::Client for Unreachable {
+    async fn run(
+        &mut self,
+        _: &'static str,
+        _: &'static str,
+        _: &Call,
+    ) -> Result<scripts::Answer, RegistrationError> {
+        Err(RegistrationError::NoAnswer)
+    }
+}
+
 #[tokio::test]
 async fn a_lease_request_with_another_interval_gets_an_error_that_names_both_intervals() {
     let (config, request) = (partitions(4), request_on_longer_terms);
@@ -36,6 +47,7 @@ async fn a_lease_request_with_another_interval_gets_an_error_that_names_both_int
     for result in [
         MemoryRegistry::new().lease(config.group(), request()).await,
         Unreachable.lease(config.group(), request()).await,
+        scripts::lease(&mut Unreachable, config.group(), &request()).await,
         moved.lease(config.group(), request()).await,
     ] {
         let Err(RegistrationError::Configuration(error)) = result else { panic!("{result:?}") };
