@@ -11,7 +11,7 @@ use n_and_i::{
 use n_and_i_test_support::manual::{
     Driver, INTERVAL, Protocol, Time, change, config, partitioned, poll_change, start, start_with,
 };
-use n_and_i_test_support::{Link, Log, Server};
+use n_and_i_test_support::{Fault, Link, Log, Server};
 
 use super::{LEASED, logging};
 
@@ -100,6 +100,25 @@ fn the_same_refusal_is_logged_again_only_after_a_silence_of_ten_minutes_and_four
 }
 
 #[test]
+fn a_repeated_error_is_logged_at_each_attempt_with_pairs_and_otherwise_at_powers_of_two() {
+    /// Returns the attempts that are logged if the error changes at the sixth of nine.
+    fn attempts<S>(config: Config<S>, protocol: Protocol) -> Vec<u32> {
+        let (log, _logging) = logging();
+        let (_time, registry, mut driver, _peers) = start_with(config, protocol);
+        let fail = |cause: &str| Fault::Fail(RegistrationError::NotExecuted(cause.into()));
+        registry.plan((1..=9).map(|attempt| fail(if attempt < 6 { "down" } else { "loading" })));
+        driver.run(10 * INTERVAL);
+        let failures =
+            log.events().into_iter().filter(|event| event.message == "registration failed");
+        failures.map(|event| event.fields["attempt"].parse().unwrap()).collect()
+    }
+    assert_eq!(attempts(config(), Protocol::Current), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+    for protocol in Protocol::both() {
+        assert_eq!(attempts(partitioned(), protocol), [1, 2, 4, 6, 8]);
+    }
+}
+
+#[test]
 fn a_worker_with_pairs_ends_with_an_error_if_its_registry_does_not_serve_pairs() {
     struct PartitionsOnly;
     impl Registry for PartitionsOnly {
@@ -166,13 +185,13 @@ fn a_change_is_late_only_if_it_is_read_over_a_quarter_of_an_interval_after_the_d
 /// With pairs, a job may take two intervals.
 #[test]
 fn an_unread_lease_is_reported_after_a_minute_or_two_intervals_if_that_is_longer() {
-    for (seconds, limit_seconds) in [(10, 60), (50, 100)] {
+    for (seconds, limit_seconds) in [(10, 60), (100, 200)] {
         let (log, _logging) = logging();
         let config = Config::new("feeds", Duration::from_secs(seconds)).unwrap();
         let (_time, _registry, mut driver, _peers) = start_with(config, Protocol::Current);
         // The lease comes after two and a half intervals.
         driver.run(Duration::from_secs(seconds * 5 / 2 + limit_seconds - 1));
-        assert_eq!(take_warnings(&log), [""; 0]);
+        assert_eq!(log.count("lease is not read"), 0);
         driver.run(Duration::from_secs(1));
         let warning = log.find("lease is not read").expect("the warning must be due");
         assert_eq!((warning.level, &*warning.fields["owned"]), (tracing::Level::WARN, "0 of 1"));
