@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use n_and_i_test_support::paused::{join, pairs, partitions, pass};
+use n_and_i_test_support::paused::{discover, join, pairs, partitions, pass};
 use n_and_i_test_support::{Ledger, Server};
 use n_and_i_tokio::{DrainError, Handle, WorkerState};
 
@@ -55,6 +55,15 @@ async fn a_worker_that_has_never_reached_its_registry_is_disconnected() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_worker_whose_driver_stands_still_is_disconnected_without_an_error() {
+    let (peers, mut driver) = discover(Server::new().link(), pairs("feeds"));
+    tokio::time::timeout(Duration::from_secs(30), &mut driver).await.unwrap_err();
+    pass(10.0).await;
+    let status = peers.handle().status();
+    assert!(status.state == WorkerState::Disconnected && status.last_error.is_none(), "{status}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_spare_worker_is_disconnected_when_a_lease_from_its_last_renewal_would_have_ended() {
     let server = Server::new();
     let _owner = join(server.link(), partitions(1));
@@ -92,4 +101,8 @@ async fn a_worker_cannot_be_drained_from_the_moment_it_is_told_to_stop() {
     pass(20.0).await;
     worker.shutdown();
     assert_eq!([worker.drain(), worker.force_drain()], [Err(DrainError::Stopped); 2]);
+
+    let (peers, driver) = discover(Server::new().link(), partitions(12));
+    drop(driver);
+    assert_eq!(peers.handle().force_drain(), Err(DrainError::Stopped));
 }
