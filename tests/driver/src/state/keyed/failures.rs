@@ -16,6 +16,7 @@ async fn a_failed_save_tells_each_caller_whether_its_change_may_be_stored() {
         (Fault::Reject, false, 0),
         (Fault::Hang, true, 0),
         (Fault::Panic, true, 0),
+        (Fault::PanicOnDrop, true, 0),
         (Fault::LoseAnswer, true, 1),
     ];
     for (fault, may_be_stored, stored) in cases {
