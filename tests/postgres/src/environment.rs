@@ -3,6 +3,8 @@
 //! The tests of the command line compare each setting with `psql`. These show that the library
 //! shares that behaviour, and that its errors are typed.
 
+mod settings;
+
 use std::path::Path;
 use std::process::Command;
 use std::{env, fs};
