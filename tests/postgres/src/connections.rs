@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::instrument::WithSubscriber;
 
+use super::events::assert_documented;
 use super::upgrade::RELEASED_SCHEMA;
 use super::{Database, ask, comes_true, execute, pool};
 
@@ -35,7 +36,9 @@ pub(crate) async fn warns_of(log: &Log, cause: &str) {
     let names_cause = |event: &Event| {
         event.message == "waiting for PostgreSQL" && event.fields["error"].contains(cause)
     };
-    eventually_async(cause, || log.events().into_iter().find(names_cause)).await;
+    let warning = eventually_async(cause, || log.events().into_iter().find(names_cause)).await;
+    assert_documented(&warning);
+    assert!(warning.fields["address"].starts_with("127.0.0.1:"), "{warning:?}");
 }
 
 /// A worker whose requests the test triggers.
@@ -149,7 +152,15 @@ async fn old_functions_that_a_restore_brings_back_are_upgraded_again() {
     let mut client = Client::connect(&pool).await;
     let source = "SELECT md5(prosrc) FROM pg_proc WHERE proname = 'lease_1'";
     let current = ask(&pool, source).await;
-    execute(&pool, &format!("DROP SCHEMA n_and_i CASCADE; {RELEASED_SCHEMA}")).await;
+    let restore = format!("DROP SCHEMA n_and_i CASCADE; {RELEASED_SCHEMA}");
+    execute(&pool, &restore).await;
+    client.renew().await.unwrap();
+    assert_eq!(ask(&pool, source).await, current);
+
+    // After a long outage, a worker has forgotten its era.
+    execute(&pool, &restore).await;
+    client.request.era = None;
+    client.request.elapsed = Some((1, client.interval * 10));
     client.renew().await.unwrap();
     assert_eq!(ask(&pool, source).await, current);
 }
@@ -207,6 +218,50 @@ async fn a_request_may_have_run_if_pgcat_reports_that_it_has_lost_its_server() {
     while client.renew().await.is_ok() {}
     let renewed = client.renew().await;
     assert!(matches!(renewed, Err(RegistrationError::Unknown(_))), "{renewed:?}");
+}
+
+#[tokio::test]
+async fn a_failed_request_tells_whether_it_may_have_run_and_whether_a_retry_can_help() {
+    let (database, proxy, pool) = proxied_pool_of(1);
+    let mut client = Client::connect(&pool).await;
+    proxy.redirect(failing_pooler(FailsAt::Login, "08P01", "no server"));
+    database.end_sessions().await;
+    while client.renew().await.is_ok() {}
+    for (at, code, message, expected) in [
+        (FailsAt::Login, "08P01", "server login has been failing", "NotExecuted"),
+        (FailsAt::Login, "28P01", "wrong password", "Configuration"),
+        (FailsAt::Login, "3D000", "unknown database", "Configuration"),
+        (FailsAt::Query, "25006", "read-only transaction", "NotExecuted"),
+        (FailsAt::Query, "53200", "out of memory", "NotExecuted"),
+        (FailsAt::Query, "0A000", "unsupported feature", "Configuration"),
+        (FailsAt::Query, "57P01", "terminating connection", "Unknown"),
+        (FailsAt::Query, "08P01", "server conn crashed?", "Unknown"),
+        (FailsAt::Query, "XX000", "the quota is exceeded", "Unknown"),
+    ] {
+        proxy.redirect(failing_pooler(at, code, message));
+        let error = format!("{:?}", client.renew().await.unwrap_err());
+        assert!(error.starts_with(expected) && error.contains(message), "{code}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn requests_override_a_strict_isolation_level_even_if_it_was_set_after_connect() {
+    let database = Database::new();
+    let admin = database.pool(1);
+    let mut earlier = Client::connect(&admin).await;
+    // The trigger stands for another worker's concurrent request.
+    let strict = format!(
+        "ALTER DATABASE {} SET default_transaction_isolation = serializable;
+        CREATE FUNCTION collide() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE serialization_failure; END';
+        CREATE TRIGGER collide BEFORE INSERT OR UPDATE ON n_and_i.groups_1
+            WHEN (current_setting('transaction_isolation') <> 'read committed') EXECUTE FUNCTION collide()",
+        database.name()
+    );
+    execute(&admin, &strict).await;
+    database.end_sessions().await;
+    while earlier.renew().await.is_ok() {}
+    earlier.renew().await.expect("only one request may fail");
+    Client::connect(&admin).await;
 }
 
 #[tokio::test]

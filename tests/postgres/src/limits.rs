@@ -63,7 +63,9 @@ async fn errors_name_the_field_the_value_and_the_limit() {
     execute(&database.pool(1), &create).await;
     let url = database.url().replace(database.name(), &name);
     let registry = PostgresRegistry::connect(&pool(&url, 1)).await.unwrap();
+    let config = Config::new("x", Duration::from_secs(1)).unwrap().with_partitions(4).unwrap();
     for (group, expected) in [
+        (config.with_worker_name("名").unwrap().group().clone(), r#"worker name is "名", must"#),
         (group("", &incompressible(4000), MINUTE_MS), "4000 bytes, must be at most 2600"),
         (group(&incompressible(20_000), "x", MINUTE_MS), "20001 bytes, must be at most 2600"),
         (group("", "x", 1 << 31), "interval is 2147483648 ms, must be at most 2147483647"),

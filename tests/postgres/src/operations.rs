@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
-use n_and_i::Config;
+use n_and_i::{Config, RegistrationError};
 use n_and_i_postgres::PostgresRegistry;
 use n_and_i_test_support::{FaultProxy, Group, Log, PostgresServer, eventually_async};
+use sqlx::postgres::PgPoolOptions;
 use tokio::time::timeout;
 use tracing::instrument::WithSubscriber;
 
 use super::connections::{proxied_pool_of, url, warns_of};
+use super::events::assert_documented;
 use super::owner::Owner;
-use super::upgrade::RELEASED_SCHEMA;
+use super::upgrade::{DISK_FREED, DISK_FULL, RELEASED_SCHEMA};
 use super::{Database, ask, execute, pool};
 
 #[tokio::test]
@@ -108,10 +110,19 @@ async fn connect_warns_about_a_silent_address_and_recovers() {
 }
 
 #[tokio::test]
-async fn workers_recreate_a_dropped_schema() {
+async fn workers_recreate_a_dropped_schema_as_soon_as_they_can_and_warn_once() {
     let database = Database::new();
-    let pool = database.pool(1);
-    let mut owner = Owner::start(&pool).await;
-    execute(&pool, "DROP SCHEMA n_and_i CASCADE").await;
+    let admin = database.pool(1);
+    // Each request first replaces its connection, and a missing schema is no reason to reject one.
+    let pool = PgPoolOptions::new().max_lifetime(Duration::ZERO).connect_lazy(&database.url());
+    let mut owner = Owner::start(&pool.unwrap()).await;
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    execute(&admin, &format!("DROP SCHEMA n_and_i CASCADE; {DISK_FULL}")).await;
+    let error = owner.send().await.unwrap_err();
+    assert!(matches!(error, RegistrationError::NotExecuted(_)), "{error:?}");
+    execute(&admin, DISK_FREED).await;
     owner.assert_reclaims().await;
+    assert_documented(&log.events()[0]);
+    assert_eq!(log.take_lines(), ["WARN PostgreSQL schema was recreated"]);
 }

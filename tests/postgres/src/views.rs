@@ -2,7 +2,7 @@
 //! module `leases` compares their content with the reference table.
 
 use n_and_i::partitions::{Note, Proposal, Request, Says, View, ViewReply, ViewRequest};
-use n_and_i::{RegistrationError, Registry as _};
+use n_and_i::{RegistrationError, Registry as _, WorkerId};
 use n_and_i_postgres::PostgresRegistry;
 use sqlx::PgPool;
 use tokio::task::JoinSet;
@@ -196,6 +196,26 @@ async fn the_view_shows_the_current_owner_and_note_after_stale_rows_are_restored
     after.workers.retain(|worker| !worker.partitions.is_empty());
     assert_eq!((after.version, after.workers), (before.version, before.workers));
     assert_eq!(owner.registry.groups("").await.unwrap(), ["x"]);
+}
+
+#[tokio::test]
+async fn a_reader_gets_only_the_version_if_more_workers_have_changed_than_a_reply_may_list() {
+    let (_database, pool) = database_with("").await;
+    let owner = Owner::start(&pool).await;
+    let ids: Vec<_> = (2..).map(WorkerId::from_u128).take(ViewRequest::MAX_CHANGED + 1).collect();
+    for &id in &ids {
+        let mut request = Request::new(id, Says::Stays);
+        request.era = owner.request.era;
+        owner.registry.lease(&group("", "x"), request).await.unwrap();
+    }
+    let View { era, token, version, .. } = owner.read().await;
+    let read = |ids: &[WorkerId]| {
+        owner.view(ViewRequest::ReadChanges { era, token: token.unwrap(), workers: ids.to_vec() })
+    };
+    let reply = read(&ids[1..]).await.unwrap();
+    let ViewReply::Changes { view, .. } = reply else { panic!("{reply:?}") };
+    assert_eq!(view.workers.len(), ViewRequest::MAX_CHANGED);
+    assert_eq!(read(&ids).await.unwrap(), ViewReply::Version(version));
 }
 
 #[tokio::test]

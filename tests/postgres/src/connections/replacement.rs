@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use tracing::instrument::WithSubscriber;
 
 use super::{Client, proxied_pool_of, url, warns_of};
+use crate::events::assert_documented;
 use crate::{ask, execute, pool};
 
 const LIFETIME: Duration = Duration::from_millis(50);
@@ -73,7 +74,10 @@ async fn a_read_only_connection_does_not_replace_a_working_connection() {
     execute(&admin, &fence).await;
     let log = Log::default();
     renew_until(&mut client, &log, async || log.count(WARNING) > 0).await;
-    assert!(log.find(WARNING).unwrap().fields["error"].contains("read-only"));
+    let warning = log.find(WARNING).unwrap();
+    assert_documented(&warning);
+    assert_eq!(warning.fields["address"], format!("127.0.0.1:{}", proxy.port()));
+    assert!(warning.fields["error"].contains("read-only"));
 }
 
 #[tokio::test]

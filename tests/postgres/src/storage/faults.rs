@@ -3,8 +3,9 @@
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use n_and_i::{SaveError, Storage};
-use n_and_i_test_support::PostgresServer;
+use n_and_i::{KeyRefused, SaveError, Storage};
+use n_and_i_postgres::PostgresStorage;
+use n_and_i_test_support::{FailsAt, FaultProxy, PostgresServer, eventually_async, failing_pooler};
 use sqlx::{PgPool, Postgres, Transaction};
 use tokio::time::{sleep, timeout};
 
@@ -129,6 +130,33 @@ async fn a_trigger_that_raises_a_code_of_its_choice_fails_only_its_key() {
 }
 
 #[tokio::test]
+async fn the_code_of_an_error_tells_whether_the_key_is_at_fault_and_whether_it_may_be_stored() {
+    let database = Database::new();
+    let pool = database.pool(1);
+    let storage = PostgresStorage::<String, i64>::connect(&pool, "t").await.unwrap();
+    let trigger = "CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql
+            AS 'BEGIN RAISE USING ERRCODE = new.key; END';
+        CREATE TRIGGER refuse BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION refuse()";
+    execute(&pool, trigger).await;
+    for (codes, expected) in [
+        ("check_violation unique_violation foreign_key_violation exclusion_violation", "key"),
+        ("not_null_violation raise_exception program_limit_exceeded", "storage"),
+        ("connection_failure statement_completion_unknown admin_shutdown", "unknown"),
+        ("io_error internal_error", "unknown"),
+    ] {
+        for code in codes.split(' ') {
+            let found = match save(&storage, code.to_owned(), 1, None).await {
+                Err(SaveError::Rejected(error)) if error.is::<KeyRefused>() => "key",
+                Err(SaveError::Rejected(_)) => "storage",
+                Err(SaveError::Unknown(_)) => "unknown",
+                other => panic!("{code}: {other:?}"),
+            };
+            assert_eq!(found, expected, "{code}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn an_owner_that_freezes_in_a_save_does_not_block_its_successor() {
     let (_database, pool, frozen) = counters().await;
     let next = Counters::connect(&pool, "counters").await.unwrap();
@@ -167,6 +195,58 @@ async fn a_save_whose_reply_is_lost_is_not_reported_as_refused() {
     let (saved, ()) = tokio::join!(save(&storage, 7, 1, from), silence);
     assert!(matches!(saved, Err(SaveError::Unknown(_))), "{saved:?}");
     assert_eq!(storage.load(&7).await.unwrap().0, 1);
+}
+
+#[tokio::test]
+async fn a_save_that_finds_its_row_locked_by_its_own_lost_copy_is_not_reported_as_refused() {
+    let database = Database::new();
+    let pool = database.pool(2);
+    let (proxy, proxied) = through_proxy(&database);
+    let storage = Counters::connect(&proxied, "counters").await.unwrap();
+    let from = save(&storage, 7, 0, None).await.unwrap();
+    // The proxy closes the connection at the word "ok", and the server carries on.
+    execute(&pool, &HOLD.replace("WHILE", "RAISE NOTICE 'ok so far'; WHILE")).await;
+    proxy.lose_replies(1);
+    let saved = save(&storage, 7, 1, from).await;
+    execute(&pool, RELEASE).await;
+    assert!(matches!(saved, Err(SaveError::Unknown(_))), "{saved:?}");
+}
+
+/// Returns a storage that has lost its connections, and whose pooler cannot reach the server. On
+/// the way, checks that a wrong password fails a call at once.
+async fn in_outage() -> (Database, FaultProxy, Counters) {
+    let database = Database::new();
+    let (proxy, proxied) = through_proxy(&database);
+    let storage = Counters::connect(&proxied, "counters").await.unwrap();
+    proxy.redirect(failing_pooler(FailsAt::Login, "28P01", "wrong password"));
+    database.end_sessions().await;
+    let started = Instant::now();
+    while storage.load(&7).await.is_ok() {}
+    assert!(started.elapsed() < Duration::from_secs(8), "a permanent error must not be retried");
+    proxy.redirect(failing_pooler(FailsAt::Login, "08P01", "server login has been failing"));
+    (database, proxy, storage)
+}
+
+#[tokio::test]
+async fn a_call_waits_out_a_short_outage_but_not_a_wrong_password() {
+    let (database, proxy, storage) = in_outage().await;
+    let before = proxy.connections();
+    let (saved, ()) = tokio::join!(save(&storage, 7, 1, None), async {
+        eventually_async("a retry", || (proxy.connections() > before + 2).then_some(())).await;
+        proxy.redirect(database.port());
+    });
+    saved.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "long run in real time"]
+async fn a_save_is_rejected_with_the_cause_once_an_outage_has_lasted_eight_seconds() {
+    let (_database, proxy, storage) = in_outage().await;
+    let started = Instant::now();
+    let saved = timeout(Duration::from_secs(15), save(&storage, 7, 1, None)).await.unwrap();
+    assert_eq!(format!("{saved:?}"), r#"Err(Rejected("server login has been failing"))"#);
+    assert!(started.elapsed() >= Duration::from_secs(8));
+    assert!(proxy.connections() < 200, "the attempts must have pauses between them: {proxy:?}");
 }
 
 #[tokio::test]

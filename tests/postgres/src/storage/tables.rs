@@ -6,6 +6,8 @@ use n_and_i_test_support::Log;
 use tracing::instrument::WithSubscriber;
 
 use super::{Counters, assert_failed, counters, increment_all, save, sum};
+use crate::connections::warns_of;
+use crate::events::assert_documented;
 use crate::{Database, ask, execute};
 
 const LAYOUTS: &str = include_str!("../../../../docs/internals/layouts.md");
@@ -17,6 +19,20 @@ async fn workers_that_start_at_once_create_one_table() {
     for storage in join_all((0..6).map(|_| Counters::connect(&pool, "counters"))).await {
         storage.unwrap();
     }
+}
+
+#[tokio::test]
+async fn connect_waits_while_the_server_is_read_only() {
+    let (database, ..) = counters().await;
+    let (admin, pool, log) = (database.pool(1), database.pool(1), Log::default());
+    let fence = format!("ALTER DATABASE {} SET default_transaction_read_only", database.name());
+    execute(&admin, &format!("{fence} = on")).await;
+    let (connected, ()) =
+        tokio::join!(Counters::connect(&pool, "counters").with_subscriber(log.clone()), async {
+            warns_of(&log, "read-only").await;
+            execute(&admin, &format!("{fence} = off")).await;
+        });
+    save(&connected.unwrap(), 7, 1, None).await.unwrap();
 }
 
 #[tokio::test]
@@ -76,6 +92,7 @@ async fn an_unusable_table_is_refused_with_the_remedy() {
         let error = Counters::connect(&pool, "t").await.unwrap_err().to_string();
         assert!(error.contains(cause), "{definition}: {error}");
     }
+    Counters::connect(&pool, &"x".repeat(63)).await.unwrap();
     for name in ["", "a.", "a.b.c", "a\0b", &"x".repeat(64)] {
         let error = Counters::connect(&pool, name).await.unwrap_err().to_string();
         assert!(error.contains("`name` or `schema.name`"), "{name:?}: {error}");
@@ -97,6 +114,7 @@ async fn a_second_table_on_another_search_path_is_logged_with_its_full_name() {
         Counters::connect(&pool, name).with_subscriber(log.clone()).await.unwrap();
         assert_eq!(log.count(CREATED), created, "{name}");
     }
+    assert_documented(&log.find(CREATED).unwrap());
     assert_eq!(log.find(CREATED).unwrap().fields["table"], "rollout.counters");
 }
 
@@ -133,7 +151,10 @@ async fn connect_warns_exactly_if_the_table_cannot_store_a_new_key() {
         let warning = log.find("PostgreSQL table cannot store new keys");
         match (cause, warning, save(&storage, 7, 1, None).await) {
             (None, None, Ok(_)) => {}
-            (Some(cause), Some(warning), Err(_)) if warning.fields["error"].contains(cause) => {}
+            (Some(cause), Some(warning), Err(_)) if warning.fields["error"].contains(cause) => {
+                assert_documented(&warning);
+                assert_eq!(warning.fields["table"], "public.t");
+            }
             other => panic!("{change}: {other:?}"),
         }
     }
