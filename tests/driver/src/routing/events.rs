@@ -55,9 +55,9 @@ async fn a_failed_refresh_is_logged_with_its_cause_by_workers_and_gateways() {
         let gateway = own_link.gateway(4);
         pass(1.0).await;
         if is_gateway {
-            own_link.cut()
+            own_link.cut();
         } else {
-            registry.cut()
+            registry.cut();
         }
         let mut error = String::new();
         for _ in 0..5 {
@@ -81,10 +81,11 @@ async fn a_singleton_logs_neither_failed_placement_requests_nor_that_it_shares_b
     let log = Log::default();
     let _logging = set_default(log.clone());
     let config = Config::singleton("feeds", Duration::from_secs(5)).unwrap();
-    run_each(join(Server::new().link().with_view_latency(1e6), config.clone()));
-    let registry = Server::new().link().with_views();
-    run_each(join(registry.clone(), config.clone()));
-    run_each(join(registry, config.without_load_balancing()));
+    let worker = run_each(join(Server::new().link().with_view_latency(1e6), config));
+    pass(15.0).await;
+    // A singleton needs a plan only while its work fails.
+    let report = worker.record_failure(0, "refused");
+    (0..2).for_each(|_| report.failed_again("refused"));
     pass(120.0).await;
     assert_eq!([PLACEMENT, "shares by count"].map(|message| log.count(message)), [0, 0]);
 }
