@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
-use n_and_i::partitions::{Answer, Request, Table};
-use n_and_i::{Group, LeaseStore, RegistrationError, Registry, discover};
+use n_and_i::partitions::{Answer, Request, Says, Table};
+use n_and_i::{Group, LeaseStore, RegistrationError, Registry, WorkerId, discover, wire};
 use n_and_i_test_support::manual::{Driver, INTERVAL, Time, change, config};
 use n_and_i_test_support::{Log, Server};
 
@@ -88,4 +88,14 @@ fn the_blanket_registry_impl_does_not_conflict_with_a_users_wrapper_impl() {
     let time = Time::default();
     let moved = OneTable::on(&time).moved_from(OneTable::on(&time));
     assert_eq!(Arc::new(Box::new(Wrapper(moved))).kind(), "one-table");
+}
+
+/// The fast path of a store would ignore the partitions, and grant others instead.
+#[test]
+fn a_renewal_that_asks_for_its_previous_partitions_is_not_plain() {
+    let mut request = Request::new(WorkerId::from_u128(1), Says::Stays);
+    request.revision = 1;
+    assert!(wire::is_plain_renewal(&request));
+    request.had = "3".parse().unwrap();
+    assert!(!wire::is_plain_renewal(&request));
 }
