@@ -1,10 +1,12 @@
 //! Owner lookups through Redis, in a group that includes a worker of release 601fc46.
 
-use n_and_i::partitions::{Answer, Request};
+use std::time::Duration;
+
+use n_and_i::partitions::{Answer, Request, Says, ViewReply, ViewRequest};
 use n_and_i::scripts::{self, Call};
-use n_and_i::{Group, LeaseStore, RegistrationError};
+use n_and_i::{Group, LeaseStore, RegistrationError, Registry, WorkerId};
 use n_and_i_redis::RedisRegistry;
-use n_and_i_test_support::{RedisServer, check_redis_switchovers, check_routing};
+use n_and_i_test_support::{FaultProxy, RedisServer, check_redis_switchovers, check_routing};
 use n_and_i_tokio::{discover, gateway};
 use redis::aio::MultiplexedConnection;
 
@@ -47,4 +49,21 @@ async fn a_gateway_follows_a_switchover() {
         |port, config| discover(registry(port), config).unwrap(),
         |port, config| gateway(registry(port), config).unwrap(),
     );
+}
+
+#[tokio::test]
+async fn a_reader_that_has_found_its_group_on_a_new_server_stays_there() {
+    let [old, new] = [(); 2].map(|()| RedisServer::start());
+    let proxy = FaultProxy::start(old.port());
+    let reader =
+        RedisRegistry::from_client(redis::Client::open(("127.0.0.1", proxy.port())).unwrap());
+    crate::register(&reader).await.unwrap();
+
+    proxy.redirect(new.port());
+    let group = crate::group("moved", Duration::from_secs(600), Some(4));
+    let request = Request::new(WorkerId::from_u128(1), Says::Stays);
+    RedisRegistry::from_client(new.client()).lease(&group, request).await.unwrap();
+    for _ in 0..2 {
+        assert_ne!(reader.view(&group, ViewRequest::Read).await.unwrap(), ViewReply::NoGroup);
+    }
 }

@@ -1,7 +1,7 @@
 //! URLs of sentinels: their credentials, and the mistakes that `RedisRegistry::connect` names.
 
 use n_and_i_lease_table_tests::damage::reveals;
-use n_and_i_redis::{ConnectError, RedisRegistry};
+use n_and_i_redis::{ConnectError, Locator, RedisRegistry};
 use n_and_i_test_support::{RedisServer, Sentinel};
 
 use super::register;
@@ -53,13 +53,31 @@ async fn the_error_for_a_plain_url_of_a_sentinel_suggests_a_working_url() {
         let ConnectError::IsSentinel { url, .. } = error else { panic!("{plain}: {error}") };
         RedisRegistry::connect(url).await.unwrap();
     }
+    sentinel.command(&["ACL", "SETUSER", "default", ">sesame"]);
+    let error = refused(&format!("redis://:sesame@{address}")).await;
+    assert!(matches!(error, ConnectError::IsSentinel { .. }), "{error}");
 }
 
+/// `inspect` prints these addresses.
 #[tokio::test]
-async fn a_malformed_url_of_sentinels_names_the_mistake() {
+async fn a_password_in_the_list_of_sentinels_is_hidden_but_a_sentinel_that_answers_is_named() {
+    let server = RedisServer::start();
+    let sentinel = Sentinel::watching(server.port(), "");
+    // The empty label makes the resolver fail without asking a name server.
+    let url = format!("redis+sentinel://{},password=sesame..invalid/primary", sentinel.address());
+    let config =
+        redis::AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
+    let states = Locator::new(&url).unwrap().sentinel_states(&config).await;
+    assert_eq!(states[0].0, sentinel.address());
+    assert!(states[1].1.is_err() && !reveals(&format!("{states:?}"), "sesame"), "{states:?}");
+}
+
+#[test]
+fn a_malformed_url_of_sentinels_names_the_mistake() {
     for (url, mistake) in [
         ("redis+sentinel://:sesame@localhost", "service name is missing"),
         ("redis+sentinel://:sesame@/primary", "host or host:port"),
+        ("redis+sentinel://localhost:/primary", "host or host:port"),
         ("redis+sentinel://localhost,/primary", "host or host:port"),
         ("redis+sentinel://worker:sesame/primary", "host or host:port"),
         ("redis+sentinel://worker:1/sesame@localhost", "%2F"),
@@ -67,12 +85,15 @@ async fn a_malformed_url_of_sentinels_names_the_mistake() {
         ("redis+sentinel://localhost/primary?sentinel_password=open#sesame", "%23"),
         ("redis+sentinel://localhost/primary/sesame", "database"),
         ("redis+sentinel://localhost/primary?password=sesame", "sentinel_password"),
+        ("rediss+sentinel://localhost/primary?password=sesame", "sentinel_password"),
+        ("redis+sentinel://localhost/primary?ssl_ca_certs=sesame", "rediss+sentinel"),
         ("redis+sentinel://localhost/primary?sentinel_password=sesame%ff", "UTF-8"),
         ("redis+sentinel://localhost/primary?sentinel_username=a", "needs sentinel_password"),
         ("redis+sentinel://localhost/primary?protocol=sesame", "protocol"),
         ("redis-sentinel://:sesame@localhost?sentinelServiceName=primary", "the scheme"),
     ] {
-        let error = refused(url).await;
+        let error = Locator::new(url).expect_err(url);
+        assert!(!reveals(&error.to_string(), "sesame"), "{error}");
         let ConnectError::Url { reason } = &error else { panic!("{url}: {error}") };
         assert!(reason.contains(mistake), "{url}: {error}");
     }

@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::thread;
 use std::time::Duration;
 
+use futures_lite::future::poll_once;
 use n_and_i::RegistrationError;
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{FaultProxy, Port, RedisServer, Sentinel};
@@ -63,7 +64,16 @@ async fn transient_error(registry: &RedisRegistry, sentinels: &[&Sentinel]) -> S
 
 /// Registers on a new connection, while the `late` sentinels are suspended for `millis`.
 async fn register_with_late_answers(sentinels: &[&Sentinel], late: &[&Sentinel], millis: u64) {
-    let registry = unconnected(sentinels);
+    register_on(&unconnected(sentinels), sentinels, late, millis).await;
+}
+
+/// Like [`register_with_late_answers`], for a registry that exists.
+async fn register_on(
+    registry: &RedisRegistry,
+    sentinels: &[&Sentinel],
+    late: &[&Sentinel],
+    millis: u64,
+) {
     for sentinel in late {
         sentinel.suspend();
     }
@@ -75,7 +85,7 @@ async fn register_with_late_answers(sentinels: &[&Sentinel], late: &[&Sentinel],
         keep_in_step(sentinels).await;
     };
     tokio::select! {
-        result = register(&registry) => result.unwrap(),
+        result = register(registry) => result.unwrap(),
         () = resume => unreachable!(),
     };
     // The vote may have been decided without them.
@@ -96,6 +106,23 @@ async fn the_majority_wins_whether_the_wrong_sentinel_answers_first_or_last() {
         register_with_late_answers(&[&one, &two, &wrong], late, millis).await;
         assert!(is_unused(&lone), "{} sentinels were {millis} ms late", late.len());
     }
+}
+
+#[tokio::test]
+async fn a_worker_that_has_once_given_up_on_the_majority_waits_for_it_in_the_next_vote() {
+    let [primary, lone] = [(); 2].map(|()| RedisServer::start());
+    let [one, two, wrong] = [&primary, &primary, &lone].map(|server| watching(server, ""));
+    let all = [&one, &two, &wrong];
+    let registry = unconnected(&all);
+    one.suspend();
+    two.suspend();
+    register_in_step(&registry, &[&wrong]).await.unwrap();
+    assert!(is_unused(&primary));
+
+    // A cancelled request discards its connection.
+    assert!(poll_once(register(&registry)).await.is_none());
+    register_on(&registry, &all, &[&one, &two], 400).await;
+    assert!(!is_unused(&primary));
 }
 
 #[tokio::test]
@@ -164,10 +191,11 @@ async fn an_unusable_primary_does_not_send_workers_to_an_unrelated_one() {
 #[tokio::test]
 async fn one_live_sentinel_is_enough_for_a_worker_with_a_short_timeout() {
     let primary = RedisServer::start();
-    let [live, frozen, also_frozen] = [(); 3].map(|()| watching(&primary, ""));
+    let [live, frozen, also_frozen, dead] = [(); 4].map(|()| watching(&primary, ""));
     frozen.suspend();
     also_frozen.suspend();
-    let registry = unconnected(&[&frozen, &also_frozen, &live]);
+    let registry = unconnected(&[&frozen, &also_frozen, &dead, &live]);
+    drop(dead);
     // Like a worker, cancel each request long before the wait for the frozen sentinels is over.
     let requests = async {
         loop {

@@ -5,11 +5,15 @@ use std::time::Duration;
 
 use futures_lite::future::block_on;
 use n_and_i::Config;
-use n_and_i_redis::RedisRegistry;
-use n_and_i_test_support::{Group, Port, RedisCluster, RedisServer, has_run_without_system_roots};
+use n_and_i_redis::{ConnectError, Locator, RedisRegistry};
+use n_and_i_test_support::{
+    Group, Log, Port, RedisCluster, RedisServer, Sentinel, eventually_async,
+    has_run_without_system_roots,
+};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tempfile::TempDir;
 use tokio::time::timeout;
+use tracing::Level;
 
 use crate::connections::works;
 use crate::register;
@@ -118,16 +122,76 @@ async fn a_missing_key_is_not_blamed_for_a_wrong_server() {
     let (files, server, port) = (Files::new(), RedisServer::start(), Port::claim());
     files.enable_tls(&server, &port);
     let foreign = Files::new();
-    for url in [foreign.url(&port), files.url(&port).replace("127.0.0.1", "localhost")] {
+    let misnamed = files.url(&port).replace("127.0.0.1", "localhost");
+    for (url, remedy) in [(foreign.url(&port), "ssl_ca_certs"), (misnamed, "subjectAltName")] {
         let connecting = RedisRegistry::connect(url.replace("client.key", "missing"));
         let error = timeout(PATIENCE, connecting).await.unwrap().unwrap_err().to_string();
         assert!(error.contains("invalid peer certificate"), "{error}");
-        assert!(!error.contains("ssl_keyfile"), "{error}");
+        assert!(error.contains(remedy) && !error.contains("ssl_keyfile"), "{error}");
     }
 }
 
 #[tokio::test]
-async fn a_missing_key_costs_a_worker_no_command() {
+async fn connect_names_a_missing_key_that_the_server_demands_and_retries() {
+    if has_run_without_system_roots() {
+        return;
+    }
+    let (files, server, port) = (Files::new(), RedisServer::start(), Port::claim());
+    files.enable_tls(&server, &port);
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let warning = tokio::select! {
+        ended = RedisRegistry::connect(files.url(&port).replace("client.key", "missing")) => {
+            panic!("{ended:?}")
+        }
+        warning = eventually_async("it waits", || log.find("waiting for Redis")) => warning,
+    };
+    assert!(warning.fields["error"].contains("ssl_keyfile cannot be read"), "{warning:?}");
+}
+
+#[tokio::test]
+async fn missing_roots_are_blamed_for_an_untrusted_server_but_not_for_one_that_is_down() {
+    if has_run_without_system_roots() {
+        return;
+    }
+    let (files, server, port) = (Files::new(), RedisServer::start(), Port::claim());
+    let locator = Locator::new(&files.url(&port).replace("ca.crt", "missing")).unwrap();
+    let registry = RedisRegistry::from_locator(locator);
+    let error = format!("{:?}", register(&registry).await.unwrap_err());
+    assert!(!error.contains("ssl_ca_certs"), "{error}");
+    files.enable_tls(&server, &port);
+    let error = format!("{:?}", register(&registry).await.unwrap_err());
+    assert!(error.contains("ssl_ca_certs cannot be read"), "{error}");
+}
+
+#[tokio::test]
+async fn the_suggested_url_of_a_sentinel_keeps_tls_and_works_with_a_password_and_a_missing_key() {
+    if has_run_without_system_roots() {
+        return;
+    }
+    let (files, server) = (Files::new(), RedisServer::start());
+    let [server_port, sentinel_port] = [(); 2].map(|()| Port::claim());
+    files.enable_tls(&server, &server_port);
+    server.command::<()>(&["CONFIG", "SET", "tls-auth-clients", "no"]);
+    let settings = format!(
+        "tls-port {}\ntls-cert-file {}\ntls-key-file {}\ntls-auth-clients no",
+        sentinel_port.number(),
+        files.path("server.crt"),
+        files.path("server.key"),
+    );
+    let sentinel = Sentinel::watching(server_port.number(), &settings);
+    let plain = files.url(&sentinel_port).replace("client.key", "missing");
+    let error = RedisRegistry::connect(&plain).await.unwrap_err();
+    let ConnectError::IsSentinel { url, .. } = error else { panic!("{error}") };
+    assert!(url.starts_with("rediss+sentinel://"), "{url}");
+
+    sentinel.command(&["ACL", "SETUSER", "default", ">secret"]);
+    let (_, query) = plain.split_once('?').unwrap();
+    RedisRegistry::connect(format!("{url}?{query}&sentinel_password=secret")).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_missing_key_is_reported_once_and_costs_a_worker_no_command() {
     if has_run_without_system_roots() {
         return;
     }
@@ -135,10 +199,19 @@ async fn a_missing_key_costs_a_worker_no_command() {
     files.enable_tls(&server, &port);
     server.command::<()>(&["CONFIG", "SET", "tls-auth-clients", "no"]);
     let url = files.url(&port).replace("client.key", "missing");
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
     let registry = RedisRegistry::connect(url).await.unwrap();
     let pings = server.calls("ping");
     register(&registry).await.unwrap();
     assert_eq!(server.calls("ping"), pings);
+
+    assert_eq!(log.count("URL parameter is ignored"), 1);
+    let warning = log.find("URL parameter is ignored").unwrap();
+    assert_eq!((warning.target, warning.level), ("n_and_i", Level::WARN));
+    assert_eq!(warning.fields["address"], format!("127.0.0.1:{}", port.number()));
+    assert!(warning.fields["error"].contains("ssl_keyfile"), "{warning:?}");
+    assert!(warning.fields.contains_key("remedy"), "{warning:?}");
 }
 
 /// Outside a Tokio runtime, redis-rs connects through smol.

@@ -1,7 +1,7 @@
 //! URLs that do not mean what their author thinks.
 
 use n_and_i_lease_table_tests::damage::reveals;
-use n_and_i_redis::{ConnectError, RedisRegistry};
+use n_and_i_redis::{ConnectError, Locator, RedisRegistry};
 use n_and_i_test_support::{Log, Port, RedisServer, eventually_async};
 use tracing::Level;
 
@@ -25,10 +25,30 @@ async fn a_database_parameter_is_ignored_with_a_warning() {
     assert!(keyspace.contains("db0:") && !keyspace.contains("db1:"), "{keyspace}");
     assert_eq!(log.count(WARNING), 1);
     let warning = log.find(WARNING).unwrap();
-    assert_eq!(warning.level, Level::WARN);
+    assert_eq!((warning.target, warning.level), ("n_and_i", Level::WARN));
+    assert_eq!(warning.fields["address"], format!("127.0.0.1:{}", server.port()));
     assert!(warning.fields["error"].contains("use database 0"), "{warning:?}");
     assert!(warning.fields["remedy"].contains("Stop all workers"), "{warning:?}");
     assert!(!reveals(&format!("{warning:?}"), "sesame"), "{warning:?}");
+}
+
+#[test]
+fn a_tls_parameter_in_a_rediss_url_is_reported_only_if_it_turns_tls_off() {
+    for (query, reports) in [("ssl=false", 1), ("tls=0", 1), ("ssl=true", 0), ("tls=1", 0)] {
+        let locator = Locator::new(&format!("rediss://127.0.0.1?{query}")).unwrap();
+        assert_eq!(locator.ignored_parameters().len(), reports, "{query}");
+    }
+}
+
+/// The command refuses to move a group to the store in which it is already.
+#[test]
+fn urls_name_the_same_store_only_if_both_the_address_and_the_database_are_equal() {
+    let locator = |url: &str| Locator::new(&format!("redis://{url}")).unwrap();
+    for (other, is_same) in
+        [(":secret@127.0.0.1:6379/0", true), ("127.0.0.1/1", false), ("127.0.0.1:6380", false)]
+    {
+        assert_eq!(locator("127.0.0.1").is_same(&locator(other)), is_same, "{other}");
+    }
 }
 
 /// Returns what `connect` has logged once it waits for Redis.
