@@ -115,6 +115,9 @@ impl LoadReports {
 #[cfg(test)]
 mod tests {
     use n_and_i_lease_table_tests::damage::search;
+    use n_and_i_test_support::paused::{join, partitions};
+    use n_and_i_test_support::{Log, Server};
+    use tracing::Level;
 
     use super::*;
 
@@ -138,5 +141,21 @@ mod tests {
             read_lines(&input[..], |line| last = parse(line)).unwrap();
             assert_eq!(last, Some((partition, amount)));
         });
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_first_invalid_report_is_logged() {
+        let peers = join(Server::new().link(), partitions(4));
+        for (invalid, named) in [("4 1\n", "is 4,"), ("-1 1\n", "is -1,"), ("3 much\n", "3 much")] {
+            let log = Log::default();
+            let _logging = tracing::subscriber::set_default(log.clone());
+            let mut reports = LoadReports::new(peers.handle(), 4);
+            for line in ["0 1\n", "3 1500\n", " \n", invalid, "9 1\n", "nonsense\n"] {
+                reports.record_line(line);
+            }
+            let [event] = &log.events()[..] else { panic!("{:?}", log.events()) };
+            assert_eq!((event.level, &*event.message), (Level::WARN, "load report ignored"));
+            assert!(event.fields["error"].contains(named), "{event:?}");
+        }
     }
 }

@@ -28,7 +28,7 @@ impl Worker {
     fn crash(&mut self, id: ProgramId, times: u32, run_seconds: u64) -> bool {
         for _ in 0..times {
             self.tell(id, &[Running]);
-            self.is_failing_after(run_seconds);
+            self.now = self.now.saturating_add(Duration::from_secs(run_seconds));
             self.tell(id, &[Stopped, Crashed]);
         }
         self.is_failing_after(0)
@@ -42,6 +42,8 @@ fn a_worker_is_unhealthy_from_the_third_crash_until_its_program_runs_for_a_minut
         worker.tell(None, work);
         assert!(!worker.crash(None, 2, 59));
         assert!(worker.crash(None, 1, 59));
+        assert!(worker.is_failing_after(3_600));
+        worker.tell(None, &[Running, Stopped]);
         assert!(worker.is_failing_after(3_600));
         worker.tell(None, &[Running]);
         assert!(worker.is_failing_after(59));
@@ -70,6 +72,12 @@ fn a_program_that_crashed_with_partitions_must_run_with_partitions_to_be_healthy
     worker.tell(None, &[Gained(1)]);
     assert!(worker.is_failing_after(59));
     assert!(!worker.is_failing_after(1));
+
+    // That does not apply to later crashes without partitions.
+    worker.tell(None, &[Lost(1)]);
+    assert!(worker.crash(None, 3, 0));
+    worker.tell(None, &[Running]);
+    assert!(!worker.is_failing_after(60));
 }
 
 #[test]
@@ -84,6 +92,18 @@ fn an_unhealthy_worker_becomes_healthy_after_a_minute_without_partitions() {
         assert!(!worker.crash(id, 2, 0));
         assert!(worker.crash(id, 1, 0));
     }
+}
+
+#[test]
+fn an_outage_restarts_the_idle_minute_but_a_stopped_program_does_not() {
+    let mut worker = Worker::default();
+    assert!(worker.crash(None, 3, 0));
+    assert!(worker.is_failing_after_idling(59));
+    worker.health.set_idle(worker.now, false);
+    assert!(worker.is_failing_after(3_600));
+    assert!(worker.is_failing_after_idling(59));
+    worker.tell(None, &[Stopped]);
+    assert!(!worker.is_failing_after_idling(1));
 }
 
 #[test]

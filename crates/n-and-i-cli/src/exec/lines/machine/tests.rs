@@ -221,6 +221,8 @@ fn an_unconnected_program_holds_no_partition_and_gets_the_stop_signal_at_once() 
     world.machine.handle_stop(world.now);
     assert_eq!(world.machine.poll_action(world.now), Some(Action::SendStopSignal));
     assert!(!world.machine.handle_connect());
+    assert!(world.machine.is_signalled());
+    assert_eq!(world.machine.poll_action(world.now), None);
     world.pass(6_000);
     assert_eq!(world.machine.poll_action(world.now), Some(Action::Kill));
 }
@@ -247,5 +249,84 @@ fn a_shutdown_drains_then_closes_the_input_then_signals_then_kills() {
         world.pass(1);
         assert_eq!(world.machine.poll_timeout(), world.now);
         assert_eq!(world.machine.poll_action(world.now), Some(action));
+    }
+}
+
+#[test]
+fn a_disconnected_program_gets_the_stop_signal_after_a_second_or_halfway_to_its_deadline() {
+    // The first deadline is the drain timeout, and the second is the end of the lease.
+    for (age, to_signal, to_kill) in [(0, 1_000, 5_000), (9_200, 400, 400)] {
+        let mut world = World::new();
+        world.grant(0);
+        world.settle();
+        world.pass(age);
+        world.machine.handle_disconnect(world.now);
+        assert_eq!(world.machine.poll_action(world.now), Some(Action::CloseInput));
+        for (millis, action) in [(to_signal, Action::SendStopSignal), (to_kill, Action::Kill)] {
+            world.pass(millis - 1);
+            // The end of the program's other stream changes nothing.
+            world.machine.handle_disconnect(world.now);
+            assert_eq!(world.machine.poll_action(world.now), None);
+            world.pass(1);
+            assert_eq!(world.machine.poll_timeout(), world.now);
+            assert_eq!(world.machine.poll_action(world.now), Some(action));
+        }
+    }
+}
+
+#[test]
+fn the_kill_for_an_expired_partition_does_not_wait_for_the_stop_signal() {
+    let mut world = World::new();
+    world.grant(0);
+    world.settle();
+    world.machine.handle_disconnect(world.now);
+    assert_eq!(world.machine.poll_action(world.now), Some(Action::CloseInput));
+    world.machine.handle_expiry(0);
+    assert!(world.machine.poll_timeout() <= world.now);
+    assert_eq!(world.machine.poll_action(world.now), Some(Action::Kill));
+}
+
+#[test]
+fn a_program_gains_no_partition_once_it_has_missed_a_deadline() {
+    for (millis, is_gained) in [(5_999, true), (6_000, false)] {
+        let mut world = World::new();
+        world.grant(0);
+        world.settle();
+        world.revoke(0);
+        world.send();
+        world.pass(millis);
+        world.grant(1);
+        assert_eq!(world.machine.poll_event(world.now).is_some(), is_gained, "{millis}");
+    }
+}
+
+#[test]
+fn a_partition_that_expires_while_it_waits_is_never_announced() {
+    let mut world = World::new();
+    world.grant(0);
+    world.machine.handle_expiry(0);
+    world.settle();
+    assert!(world.working.is_empty() && world.leases.is_empty());
+}
+
+#[test]
+fn a_lost_line_has_the_time_until_the_drain_timeout_the_leases_end_or_the_exit() {
+    for (age, is_stopping, drain_seconds) in
+        [(1_000, false, 6.0), (7_000, false, 3.0), (1_000, true, 5.0)]
+    {
+        let mut world = World::new();
+        world.grant(0);
+        world.grant(1);
+        world.settle();
+        if is_stopping {
+            // The time to exit begins with the first revocation.
+            world.machine.handle_stop(world.now);
+            world.revoke(1);
+            world.settle();
+        }
+        world.pass(age);
+        world.revoke(0);
+        world.send();
+        assert_eq!(world.input, [Event::Lost { partition: 0, token: 7, id: 1, drain_seconds }]);
     }
 }
