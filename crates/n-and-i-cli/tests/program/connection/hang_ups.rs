@@ -1,8 +1,9 @@
 //! A Redis that gives its reason for refusing a new connection, and hangs up.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::thread;
+use std::time::Duration;
 
 use n_and_i_test_support::{FaultProxy, RedisServer, eventually};
 
@@ -104,4 +105,36 @@ fn exec_names_protected_mode_with_each_handshake() {
     for url in urls(start_protected_server()) {
         Program::run(&mut worker(&["--redis", &url])).wait_for_error(PROTECTED);
     }
+}
+
+/// Starts a server that hangs up after the first request, and returns its port. The client learns
+/// the `reason` only from a `PING`, as if it had lost the reason in every other attempt.
+fn start_server_that_hangs_up(reason: &'static str) -> u16 {
+    let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
+    let port = listener.local_addr().unwrap().port();
+    thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let mut request = [0; 1024];
+            _ = client.read(&mut request);
+            if request.starts_with(b"*1\r\n$4\r\nPING") {
+                _ = client.write_all(reason.as_bytes());
+            }
+        }
+    });
+    port
+}
+
+#[test]
+#[ignore = "long run in real time"]
+fn exec_names_protected_mode_once_and_only_if_that_is_the_reason_for_a_hang_up() {
+    let reasons = ["-DENIED protected mode\r\n", "-ERR max number of clients reached\r\n", ""];
+    let workers = reasons.map(|reason| {
+        let url = format!("redis://:sesame@127.0.0.1:{}", start_server_that_hangs_up(reason));
+        Program::run(&mut worker(&["--redis", &url]))
+    });
+    workers[0].wait_for_error(PROTECTED);
+    // A worker checks its credentials once a second.
+    thread::sleep(Duration::from_secs(3));
+    let warnings = workers.map(|worker| worker.stderr().concat().matches(PROTECTED).count());
+    assert_eq!(warnings, [1, 0, 0]);
 }

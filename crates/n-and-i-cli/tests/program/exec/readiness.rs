@@ -147,6 +147,23 @@ fn wrong_credentials_end_exec_at_the_start() {
     }
 }
 
+/// Such a worker cannot renew, so only the check of its credentials shows that they are right.
+#[test]
+fn a_worker_that_waits_for_incompatible_workers_is_ready_on_a_server_that_refuses_ping() {
+    let renamed = RedisServer::start_with(&["--rename-command", "PING", ""]);
+    let forbidden = RedisServer::start();
+    forbidden.command::<()>(&["ACL", "SETUSER", "default", "-ping"]);
+    for server in [renamed, forbidden] {
+        let directory = tempfile::tempdir().unwrap();
+        let _workers = ["--partitions=2", "--partitions=3"].map(|option| {
+            let ready = directory.path().join(option);
+            let worker = start(&server.url(), LONG_INTERVAL, &[option], &ready);
+            wait_until_ready(&ready);
+            worker
+        });
+    }
+}
+
 #[test]
 fn a_server_with_too_many_clients_is_waited_for() {
     let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
