@@ -20,6 +20,7 @@ mod scenarios;
 mod spread;
 pub mod world;
 
+pub use scenarios::evict_in_batches;
 pub use spread::{assert_skew_at_most, settle, together};
 
 /// Defines `store_tests!` from a list. The modules are private, so a test that the list lacks is

@@ -174,6 +174,29 @@ pub fn only_a_whole_interval_of_silence_suspends_evictions<S: Store>() {
     }
 }
 
+/// Checks that an eviction reaches every worker of a large group, also if the group shrinks
+/// meanwhile. One request checks at most 200 records, beginning with the newest.
+///
+/// This is not in [`store_tests!`](crate::store_tests), because PostgreSQL checks all records at
+/// once, so its answers differ from the reference table's.
+pub fn evict_in_batches<S: Store>() {
+    const WORKERS: usize = 204;
+    for survivors in [2, WORKERS - 1] {
+        let (mut scene, _crashed_owner) = Scene::<S>::with_owner(seconds(5));
+        let mut others: Vec<_> =
+            (2..).take(WORKERS - 1).map(|id| worker(id, seconds(5), Says::Stays)).collect();
+        let over = others.iter_mut().map(|other| scene.renew(other).number).max().unwrap();
+        for survivor in &mut others[..survivors] {
+            scene.renew(survivor);
+        }
+        // The first survivor reports the expiry as it leaves. Its vacancy still counts as a member.
+        others[0].request.over = over;
+        scene.leave(&mut others[0]);
+        let members = scene.renew(&mut others[1]).members;
+        assert_eq!(members as usize, survivors);
+    }
+}
+
 pub fn probes_keep_the_table_but_do_not_end_an_outage<S: Store>() {
     let (mut scene, mut survivor) = survivor::<S>();
     let era = survivor.request.era;

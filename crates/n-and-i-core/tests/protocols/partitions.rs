@@ -6,6 +6,7 @@ mod answers;
 mod balancing;
 mod broken;
 mod clockless;
+mod departures;
 mod extremes;
 mod guard;
 mod handovers;
@@ -18,6 +19,7 @@ mod placement;
 mod planner;
 mod reads;
 mod scene;
+mod schedule;
 mod slow_links;
 mod spread_shapes;
 mod text;
@@ -89,6 +91,11 @@ fn no_partition_has_two_owners_if_a_request_is_repeated_after_a_hidden_failover(
 #[test]
 fn no_partition_has_two_owners_if_workers_start_with_different_group_settings() {
     seeds(short_or_full(24, 60)).for_each(|seed| World::<Subject>::mix_terms(seed, 400));
+}
+
+#[test]
+fn an_eviction_reaches_every_worker_of_a_large_group() {
+    n_and_i_lease_table_tests::evict_in_batches::<Subject>();
 }
 
 /// The outages are in seconds at an interval of 5 s, the unit that the documentation uses.

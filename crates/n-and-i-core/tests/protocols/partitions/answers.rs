@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use n_and_i_core::partitions::{Answer, Diagnostic, Machine, Output, Request, Says, Table, Terms};
-use n_and_i_core::{Instant, ServerTime, WorkerId};
+use n_and_i_core::{Instant, ServerTime, Timing, WorkerId};
 use n_and_i_lease_table_tests::world::{INTERVAL, terms};
 
 /// Runs the machine for `time`, and replies to each request with `answer`. Returns the number of
@@ -91,10 +91,14 @@ fn terms_with_an_invalid_interval_or_partition_count_are_refused() {
             "interval is 0ns, must be from 1 ms to 4294967.295s in whole milliseconds",
         ),
         (Duration::from_micros(1500), 60, "interval is 1.5ms, must be"),
+        (Timing::MAX_INTERVAL + Duration::from_millis(1), 60, "interval is 4294967.296s, must be"),
         (INTERVAL, 0, "partitions is 0, must be from 1 to 65536"),
-        (INTERVAL, 70_000, "partitions is 70000, must be"),
+        (INTERVAL, 65_537, "partitions is 65537, must be"),
     ] {
         let error = Terms::new(interval, partitions).unwrap_err().to_string();
         assert!(error.starts_with(expected), "{error}");
+    }
+    for (interval, partitions) in [(Duration::from_millis(1), 1), (Timing::MAX_INTERVAL, 65_536)] {
+        assert!(Terms::new(interval, partitions).is_ok());
     }
 }

@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use n_and_i_core::partitions::{Answer, Request, Table, Terms};
+use n_and_i_core::partitions::{Answer, Notes, Request, Table, Terms, ViewReply, ViewRequest};
 use n_and_i_core::{ServerTime, WorkerId};
 use n_and_i_lease_table_tests::world::{Faults, INTERVAL, Size, Store, World, seeds};
 
+use super::scene::Scene;
 use crate::effort::short_or_full;
 
 /// The clock of every second worker is `SECONDS` ahead, starting with the second worker.
@@ -72,6 +73,25 @@ fn an_outage_evicts_nobody_if_all_worker_clocks_are_behind_the_stored_time() {
     world.go_away(Duration::from_secs(20));
     world.run(INTERVAL * 8);
     assert_eq!((world.owned(), world.moved), (vec![6, 6], moved));
+}
+
+#[test]
+fn lost_answers_do_not_take_the_tables_time_past_the_clock_that_is_furthest_ahead() {
+    let (mut scene, mut owner) = Scene::with_owner();
+    let ahead =
+        |scene: &Scene| ServerTime::from_micros(scene.server_time().as_micros() + 1_000_000);
+    let request = scene.request(&mut owner);
+    let at = ahead(&scene);
+    let answer = Table::answer(&mut scene.table, owner.terms(), &request, at, Some(1));
+    owner.handle_answer(scene.now, request.number, answer);
+    for _ in 0..3 {
+        scene.wait(INTERVAL / 8);
+        let request = scene.request(&mut owner);
+        scene.execute(&owner, &request);
+    }
+    let reply = Notes::default().answer(scene.table.as_ref(), &ViewRequest::Read, at);
+    let ViewReply::View(view) = reply else { panic!("the group must exist") };
+    assert!((at..=ahead(&scene)).contains(&view.last_request), "{view:?}");
 }
 
 #[test]

@@ -2,7 +2,8 @@
 //! when they are lost.
 
 use n_and_i_core::partitions::{
-    Answer, InvalidNote, Note, Notes, Renewed, Request, Says, Table, ViewRequest,
+    Answer, Era, InvalidNote, InvalidProposal, Note, Notes, Proposal, Renewed, Request, Says,
+    Table, ViewReply, ViewRequest,
 };
 use n_and_i_core::{ServerTime, WorkerId};
 use n_and_i_lease_table_tests::damage::search;
@@ -49,10 +50,67 @@ impl Stored {
 #[test]
 fn a_note_is_one_bounded_line() {
     assert_eq!(Note::new(0, ""), Err(InvalidNote::Number(0)));
-    assert_eq!(Note::new(u64::MAX, ""), Err(InvalidNote::Number(u64::MAX)));
+    let too_great = 1_000_000_000_000_000;
+    assert_eq!(Note::new(too_great, ""), Err(InvalidNote::Number(too_great)));
+    assert!(Note::new(too_great - 1, "x".repeat(65_536)).is_ok());
     assert_eq!(Note::new(1, "x".repeat(65_537)), Err(InvalidNote::Length(65_537)));
     let error = Note::new(1, "a\nb").unwrap_err().to_string();
     assert_eq!(error, r"note contains '\n', must have no control characters");
+}
+
+#[test]
+fn a_plan_is_bounded_printable_ascii() {
+    let sized = |header: usize, body: usize, parts: usize, part: usize| {
+        let parts = vec![(WORKER, "~".repeat(part)); parts];
+        match Proposal::new(0, " ".repeat(header), Some("x".repeat(body)), parts) {
+            Ok(_) => Ok(()),
+            Err(InvalidProposal::TooLarge { size, limit, .. }) => Err((size, limit)),
+            Err(error) => panic!("{error}"),
+        }
+    };
+    assert_eq!(sized(96, 65_536, 31, 65_536), Ok(()));
+    assert_eq!(sized(0, 0, 2_048, 0), Ok(()));
+    assert_eq!(sized(97, 0, 0, 0), Err((97, 96)));
+    assert_eq!(sized(0, 0, 1, 65_537), Err((65_537, 65_536)));
+    assert_eq!(sized(0, 0, 2_049, 0), Err((2_049, 2_048)));
+    assert_eq!(sized(0, 65_537, 31, 65_536), Err((2_097_153, 2_097_152)));
+
+    // A line break would damage the stored notes.
+    for [header, body, part] in [["\n", "", ""], ["", "\x7f", ""], ["", "", "ü"]] {
+        let character = [header, body, part].concat().parse().unwrap();
+        let plan = Proposal::new(0, header.into(), Some(body.into()), vec![(WORKER, part.into())]);
+        assert_eq!(plan, Err(InvalidProposal::Character(character)));
+    }
+}
+
+#[test]
+fn changes_are_listed_only_since_a_token_that_the_table_knows_and_for_at_most_100_workers() {
+    let at = ServerTime::from_micros(1);
+    let mut stored = Stored::default();
+    stored.send_at_micros(Says::Stays, 1);
+    for count in 2..=101 {
+        let mut request = Request::new(WorkerId::from_u128(count << 64), Says::Stays);
+        request.era = Some(Era::new(WORKER, at));
+        Table::answer(&mut stored.table, terms(4), &request, at, Some(1));
+    }
+    let mut read = |request: &ViewRequest| stored.notes.answer(stored.table.as_ref(), request, at);
+    let ViewReply::View(view) = read(&ViewRequest::Read) else { panic!("the group must exist") };
+    let (latest, other_era) = (view.token.unwrap(), Era { by: 1, at });
+    // Each worker but the first has got the next token.
+    for (era, token, listed) in [
+        (view.era, latest, Some(0)),
+        (view.era, latest - 100, Some(100)),
+        (view.era, -1, None),
+        (view.era, latest + 1, None),
+        (other_era, latest, None),
+    ] {
+        match read(&ViewRequest::ReadChanges { era, token, workers: Vec::new() }) {
+            ViewReply::Changes { view, workers } => {
+                assert_eq!((Some(view.workers.len()), workers), (listed, 101));
+            }
+            reply => assert_eq!((reply, listed), (ViewReply::Version(view.version), None)),
+        }
+    }
 }
 
 #[test]
