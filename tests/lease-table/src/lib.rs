@@ -74,6 +74,7 @@ list_tests! {
         a_skipped_standby_joins_a_group_without_members,
         a_skipped_standby_is_queued_again,
         departed_standbys_do_not_fill_the_queue,
+        at_most_50_refused_workers_are_listed,
         an_expired_refusal_does_not_return_when_the_clock_steps_back,
     }
     spread {

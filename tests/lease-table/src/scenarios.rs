@@ -293,6 +293,14 @@ pub fn departed_standbys_do_not_fill_the_queue<S: Store>() {
     }
 }
 
+pub fn at_most_50_refused_workers_are_listed<S: Store>() {
+    let (mut scene, mut owner) = Scene::<S>::with_owner(seconds(5));
+    for id in 2..=52 {
+        scene.assert_refused(&mut worker(id, seconds(1), Says::Stays), &owner);
+    }
+    assert_eq!(scene.renew(&mut owner).refused.map(|(count, _)| count), Some(50));
+}
+
 pub fn an_expired_refusal_does_not_return_when_the_clock_steps_back<S: Store>() {
     let (mut scene, mut owner) = Scene::<S>::with_owner(seconds(5));
     scene.assert_refused(&mut worker(2, seconds(1), Says::Stays), &owner);

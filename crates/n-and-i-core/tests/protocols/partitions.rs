@@ -14,6 +14,7 @@ mod machine;
 mod margins;
 mod notes;
 mod outages;
+mod outputs;
 mod overload;
 mod placement;
 mod planner;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use n_and_i_core::Instant;
-use n_and_i_core::partitions::{Diagnostic, Machine, Output, Reason, Terms};
+use n_and_i_core::partitions::{Diagnostic, Granted, Machine, Reason, Terms};
+use n_and_i_core::{Instant, WorkerId};
 use n_and_i_lease_table_tests::world::{INTERVAL, terms};
 
 use super::scene::{Scene, owned};
@@ -96,7 +96,9 @@ fn an_unanswered_announcement_delays_the_drain_by_a_quarter_interval_or_until_th
             let (mut scene, mut worker, _) = two_members();
             scene.wait((INTERVAL * 7 / 4).saturating_sub(lease_left));
             announce(&mut worker, scene.now);
-            assert_eq!(works_for(&mut scene, &mut worker), wait);
+            scene.wait(ROUND_TRIP);
+            announce(&mut worker, scene.now);
+            assert_eq!(ROUND_TRIP + works_for(&mut scene, &mut worker), wait);
         }
     }
 }
@@ -192,16 +194,61 @@ fn a_drained_worker_stays_drained_when_its_lease_expires() {
     let (mut scene, mut worker) = Scene::with_owner();
     scene.wait(INTERVAL);
     worker.handle_drain(scene.now);
-    let mut reasons = Vec::new();
     while !worker.giving().is_empty() {
         scene.sleep(&mut worker);
-        while let Some(output) = worker.poll_output() {
-            if let Output::Expire(reason) = output {
-                reasons.push(reason);
-            }
-        }
+        scene.poll_request(&mut worker);
     }
-    assert_eq!(reasons, [Reason::Drained]);
+    assert_eq!(scene.reasons, [Reason::Drained]);
+}
+
+#[test]
+fn a_draining_worker_that_claims_its_partitions_after_data_loss_does_not_stay_a_member() {
+    let (mut scene, mut worker) = Scene::with_owner();
+    worker.handle_drain(scene.now);
+    scene.table = None;
+    scene.exchange(&mut worker);
+    assert_eq!((worker.giving().len(), scene.table.unwrap().members()), (4, 0));
+}
+
+#[test]
+fn a_worker_with_nothing_to_hand_over_does_not_wait_to_shut_down() {
+    let (mut scene, _) = Scene::with_owner();
+    let mut answered = scene.start(2, terms(4), Duration::ZERO);
+    answered.handle_announced_leave(scene.now);
+    scene.exchange(&mut answered);
+
+    let mut cut_off = scene.start(3, terms(4), Duration::ZERO);
+    cut_off.handle_leave(scene.now);
+    cut_off.handle_failure(scene.now, cut_off.in_flight().unwrap(), false);
+
+    let mut new = Machine::new(WorkerId::from_u128(4), terms(4), scene.now, INTERVAL, INTERVAL);
+    new.handle_leave(scene.now);
+    assert_eq!([answered, cut_off, new].map(|worker| worker.is_stopped()), [true; 3]);
+}
+
+#[test]
+fn a_shutdown_or_a_stop_ends_the_wait_after_an_announcement() {
+    for end in [Machine::handle_leave, Machine::handle_stop] {
+        let (mut scene, mut worker, _) = two_members();
+        worker.handle_announced_leave(scene.now);
+        answer(&mut scene, &mut worker);
+        end(&mut worker, scene.now);
+        assert_eq!(worker.poll_timeout().is_none(), worker.is_stopped());
+        worker.handle_finished(scene.now);
+        scene.exchange(&mut worker);
+        assert_eq!((worker.is_stopped(), worker.poll_timeout()), (true, None));
+    }
+}
+
+#[test]
+fn a_departing_worker_uses_only_the_partitions_in_its_record() {
+    let (mut scene, mut worker, _) = two_members();
+    let kept = owned(&worker).lowest(1);
+    worker.handle_announced_drain(scene.now);
+    let (_, request) = scene.await_request(&mut worker);
+    let granted = Granted { partitions: kept.clone(), token: 1 };
+    scene.deliver_changed(&mut worker, &request, |renewed| renewed.has = Some(granted));
+    assert_eq!(owned(&worker), kept);
 }
 
 /// Returns the only worker of a group, which is drained and has released its partitions.
@@ -234,13 +281,18 @@ fn a_drained_worker_pauses_for_five_to_twenty_intervals_while_other_workers_are_
 }
 
 #[test]
-fn a_drained_worker_does_not_pause_while_it_drains_or_while_a_member_works() {
+fn a_drained_worker_does_not_pause_while_it_drains_or_while_a_member_may_work() {
     let (alone, mut draining) = Scene::with_owner();
     draining.handle_drain(alone.now);
     let (in_group, mut idle, _) = two_members();
     idle.handle_drain(in_group.now);
     idle.handle_finished(in_group.now);
-    for (mut scene, mut worker) in [(alone, draining), (in_group, idle)] {
+    // After data loss, the registry may not know its members yet.
+    let (mut recovering, mut first_back) = drained();
+    recovering.table = None;
+    recovering.renew(&mut first_back);
+    first_back.handle_hurry(recovering.now);
+    for (mut scene, mut worker) in [(alone, draining), (in_group, idle), (recovering, first_back)] {
         scene.start(3, terms(5), Duration::ZERO);
         scene.exchange(&mut worker);
         assert!(scene.await_request(&mut worker).0 <= INTERVAL / 4);

@@ -143,6 +143,11 @@ fn a_worker_learns_that_its_note_is_gone_after_a_rejoin_or_data_loss() {
     assert_eq!(readmitted.send_at_micros(Says::Stays, 5).note, 0);
     let mut emptied = Stored { table: None, ..Stored::with_note("a") };
     assert_eq!(emptied.send_at_micros(Says::Stays, 5).note, 0);
+
+    // A registry need not save the notes after a lease request, so a reader may find the old ones.
+    let (mut outdated, at) = (Stored::with_note("a").notes, ServerTime::from_micros(6));
+    let reply = outdated.answer(emptied.table.as_ref(), &ViewRequest::Read, at);
+    assert!(matches!(reply, ViewReply::View(view) if view.workers[0].note.is_none()));
 }
 
 #[test]

@@ -4,10 +4,11 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use n_and_i_core::WorkerId;
+use n_and_i_core::partitions::worker::{Output as WorkerOutput, Settings, Worker};
 use n_and_i_core::partitions::{
     Answer, Diagnostic, Granted, Machine, PartitionSet, Renewed, Says, Terms, ViewVersion,
 };
+use n_and_i_core::{Instant, WorkerId};
 use n_and_i_lease_table_tests::world::{INTERVAL, terms};
 
 use super::scene::{Scene, owned};
@@ -114,7 +115,69 @@ fn the_last_retry_is_sent_a_sixteenth_of_an_interval_before_the_drain_window() {
         let last_retry = time_left[time_left.len() - 2];
         assert!(last_retry.abs_diff(INTERVAL / 16) <= NANOSECOND, "{time_left:?}");
         let expired = Diagnostic::LeaseExpired { after: INTERVAL * 7 / 4 };
-        assert_eq!(scene.reports.iter().filter(|&&report| report == expired).count(), 1);
+        scene.reports.retain(|report| matches!(report, Diagnostic::LeaseExpired { .. }));
+        assert_eq!(scene.reports, [expired]);
+        if hangs {
+            // A renewal and two retries fit before the last retry.
+            assert_eq!(time_left.len(), 5, "{time_left:?}");
+        }
+    }
+}
+
+/// If each change abandoned the request in flight, a series of them could let the lease expire.
+#[test]
+fn a_change_waits_for_the_request_in_flight_and_is_sent_right_after_its_answer() {
+    let changes: [fn(&mut Machine, Instant); 4] =
+        [Machine::handle_drain, Machine::handle_leave, Machine::handle_finished, |machine, now| {
+            machine.handle_plan(now, None)
+        }];
+    for change in changes {
+        let (mut scene, mut owner) = Scene::with_owner();
+        owner.handle_plan(scene.now, Some(PartitionSet::all(2)));
+        let request = scene.request(&mut owner);
+        change(&mut owner, scene.now);
+        assert_eq!(scene.poll_request(&mut owner), None);
+        scene.deliver(&mut owner, &request);
+        // A worker that shuts down tells the registry together with its release.
+        if owner.giving().len() < 4 || owner.is_drained() {
+            assert_eq!(scene.await_request(&mut owner).0, Duration::ZERO);
+        }
+    }
+}
+
+#[test]
+fn a_worker_with_an_address_polls_as_eagerly_as_the_group_and_the_round_trip_allow() {
+    let millis = Duration::from_millis;
+    for (members, round_trip, pause) in [
+        (2, millis(1), INTERVAL / 256),
+        (50, millis(1), millis(50)),
+        (2, millis(10), millis(40)),
+        (2, millis(100), INTERVAL / 16),
+    ] {
+        let (mut scene, owner) = Scene::with_owner();
+        let settings = Settings::new(terms(4)).with_standby(Duration::ZERO);
+        let id = WorkerId::from_u128(2 << 64);
+        let mut worker = Worker::new(id, settings.with_address("a:1").unwrap(), scene.now);
+        let mut sent = Vec::new();
+        while sent.len() < 5 {
+            match worker.poll_output() {
+                Some(WorkerOutput::Ask(request)) => {
+                    sent.push(scene.now);
+                    let mut answer = scene.execute(&owner, &request);
+                    if let Answer::Renewed(renewed) = &mut answer {
+                        renewed.members = members;
+                    }
+                    scene.wait(round_trip);
+                    worker.handle_answer(scene.now, request.number, answer);
+                }
+                Some(_) => {}
+                None => {
+                    scene.now = worker.poll_timeout().unwrap();
+                    worker.handle_timeout(scene.now);
+                }
+            }
+        }
+        assert_eq!(sent[4].saturating_duration_since(sent[3]), round_trip + pause);
     }
 }
 
@@ -180,11 +243,13 @@ fn a_standby_waits_two_more_intervals_at_most_while_a_worker_is_overdue() {
 #[test]
 fn a_worker_at_its_limit_releases_an_excess_and_a_later_surplus_without_a_pause() {
     let mut scene = Scene::with_free_partitions(Some(1));
-    let id = WorkerId::from_u128(2 << 64);
-    let mut limited = Machine::new(id, terms(4), scene.now, Duration::ZERO, INTERVAL)
-        .with_max_partitions(NonZeroU32::new(3).unwrap());
+    let [mut limited, mut newcomer] = [2, 3].map(|id| {
+        Machine::new(WorkerId::from_u128(id << 64), terms(4), scene.now, INTERVAL, INTERVAL)
+            .with_max_partitions(NonZeroU32::new(3).unwrap())
+    });
     scene.exchange(&mut limited);
-    let newcomer = scene.start(3, terms(4), Duration::ZERO);
+    // One partition has no owner, so the newcomer does not remain a standby.
+    scene.exchange(&mut newcomer);
     assert_eq!((owned(&limited).len(), owned(&newcomer).len()), (3, 1));
 
     scene.renew(&mut limited);
