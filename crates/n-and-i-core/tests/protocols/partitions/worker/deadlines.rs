@@ -93,3 +93,15 @@ fn a_drain_window_closes_before_any_of_its_partitions_is_released() {
         assert_eq!(deadline > scene.now, is_open);
     }
 }
+
+#[test]
+fn before_a_revocation_a_deadline_or_a_drain_window_is_at_most_one_drain_timeout_away() {
+    let mut scene = Scene::default();
+    scene.start(settings().with_drain_timeout(INTERVAL / 4));
+    scene.run(INTERVAL * 4);
+    let (now, hold) = (scene.now, scene.hold(0, 1));
+    let worker = &mut scene.workers[0];
+    let window = worker.open_drain_window(now, &worker.assignment().unwrap(), INTERVAL);
+    assert_eq!(worker.drain_window_deadline(window), now.saturating_add(INTERVAL / 4));
+    assert_eq!(worker.deadline(now, &hold), now.saturating_add(INTERVAL / 4));
+}

@@ -1,7 +1,9 @@
 //! Tests the optional methods of `Worker`, which the async driver uses and a simple loop can omit.
 
-use n_and_i_core::partitions::View;
+use std::num::NonZeroU32;
+
 use n_and_i_core::partitions::worker::{FailedWork, Impact, Miss, TaskCount};
+use n_and_i_core::partitions::{Phase, View, WorkerView};
 use n_and_i_core::placement::{Failing, Streak, Summary};
 
 use super::*;
@@ -19,6 +21,35 @@ impl Scene {
         let Some(ViewReply::View(view)) = reply else { panic!("{reply:?}") };
         *view
     }
+
+    /// Runs a new worker until it reads the view for its first plan. Returns the request's number.
+    fn intercept_planning_read(&mut self) -> u64 {
+        self.drops_views = true;
+        self.start(settings().with_load_balancing());
+        loop {
+            self.run(Duration::ZERO);
+            match self.dropped_views.pop() {
+                Some((number, ViewRequest::Read)) => return number,
+                Some((number, request)) => {
+                    let reply = self.store.view(&request, self.at()).unwrap();
+                    self.workers[0].handle_view_reply(self.now, number, reply);
+                }
+                None => self.now = self.workers[0].poll_timeout().unwrap(),
+            }
+        }
+    }
+
+    /// Returns failures of these tasks of partition 1, each with this many failures in a row.
+    fn failed_tasks(&self, counts: &[u32]) -> Vec<FailedWork> {
+        let failed_task = |(task, &count): (usize, &u32)| {
+            let mut streak = Streak::default();
+            (0..count).for_each(|_| streak.handle_failure(self.now));
+            let mut work = FailedWork::new(1, streak, "disk full".to_owned());
+            work.task = Some(task.to_string());
+            work
+        };
+        counts.iter().enumerate().map(failed_task).collect()
+    }
 }
 
 #[test]
@@ -35,6 +66,53 @@ fn a_worker_shares_by_count_until_the_caller_runs_the_planning_job_it_took() {
     scene.workers[0].handle_planned(scene.now, job.run());
     scene.run(INTERVAL);
     assert!(Summary::of(&scene.view()).is_planned);
+}
+
+#[test]
+fn planning_for_a_large_group_lets_one_imminent_renewal_go_first() {
+    let [soon, later] = [50, 51].map(Duration::from_millis);
+    for (workers, partitions, until_renewal, must_wait) in [
+        (64, 1_024, soon, false),
+        (65, 1_024, soon, true),
+        (64, 1_025, soon, true),
+        (65, 1_025, later, false),
+        (65, 1_025, Duration::ZERO, true),
+    ] {
+        let mut scene = Scene { takes_planning: true, ..Scene::default() };
+        let number = scene.intercept_planning_read();
+        let mut view = scene.view();
+        view.terms = terms(partitions);
+        view.workers.resize(workers, WorkerView::new(WorkerId::from_u128(7), Phase::Standby));
+        let renewal = scene.workers[0].machine().poll_timeout().unwrap();
+        let lead = u64::try_from(until_renewal.as_nanos()).unwrap();
+        scene.drops_leases = true;
+        scene.run_until(Instant::from_nanos(renewal.as_nanos() - lead));
+        scene.workers[0].handle_view_reply(scene.now, number, ViewReply::View(view.into()));
+        scene.run_until(renewal);
+        assert_eq!(scene.plannings.is_empty(), must_wait, "{workers} workers, {partitions}");
+
+        // The next renewal is already in flight when the loop asks for the planning job again.
+        let request = scene.dropped.pop().unwrap();
+        let answer = scene.answer(&request);
+        let worker = &mut scene.workers[0];
+        worker.handle_dated_answer(renewal, request.number, answer);
+        worker.handle_timeout(worker.machine().poll_timeout().unwrap());
+        assert_eq!(worker.take_planning().is_some(), must_wait);
+    }
+}
+
+#[test]
+fn an_outage_does_not_withdraw_the_report_that_partitions_have_no_room() {
+    let mut scene = Scene::default();
+    scene.start(settings().with_max_partitions(NonZeroU32::new(3).unwrap()));
+    for is_down in [false, true, false] {
+        scene.drops_leases = is_down;
+        scene.run(INTERVAL * 6);
+        assert_eq!(scene.owned(0).len(), if is_down { 0 } else { 3 });
+    }
+    scene.reports.retain(|(_, report)| matches!(report, Diagnostic::NoRoom { .. }));
+    let [(_, report)] = scene.reports.try_into().unwrap();
+    assert_eq!(report, Diagnostic::NoRoom { partitions: 1 });
 }
 
 #[test]
@@ -115,7 +193,7 @@ fn a_gateway_says_why_it_knows_no_owner_and_what_to_wait_for() {
     assert!(scene.workers[1].wants_refresh() && !scene.workers[1].has_refreshed(refresh));
 
     scene.run(TICK);
-    assert!(scene.workers[1].has_refreshed(refresh));
+    assert!(scene.workers[1].has_refreshed(refresh) && scene.workers[1].caches_owners());
     assert_eq!(scene.view().workers.len(), 1, "a gateway never joins");
     let mut look_up = |partition, count| {
         let lookup = scene.workers[1].cached_owner(scene.now, partition, count);
@@ -131,6 +209,9 @@ fn a_gateway_says_why_it_knows_no_owner_and_what_to_wait_for() {
 fn task_counts_serve_as_the_load_until_record_load_is_called() {
     let mut scene = Scene::with_balancing();
     scene.workers[0].record_task_count(1, Some(TaskCount::Known(30)));
+    for ignored in [0.0, -1.0, f64::INFINITY, f64::NAN] {
+        scene.workers[0].record_load(1, ignored);
+    }
     scene.run(INTERVAL * 400);
     let load = scene.workers[0].placer().load();
     assert!((27.0..33.0).contains(&load), "{load}");
@@ -159,25 +240,45 @@ fn declare_loads_as_time_marks_the_published_load_report_as_time() {
 
 #[test]
 fn a_partition_counts_as_wholly_failing_only_if_most_of_its_tasks_have_stopped() {
-    for (failed, impact, is_partial) in
-        [(2, Impact::Stopped, true), (3, Impact::Stopped, false), (3, Impact::BadInput, true)]
-    {
+    // Each count is one task's failures in a row. Beside a persistent failure, two are too few.
+    let cases: [(&[u32], _, _); 4] = [
+        (&[3, 3], Impact::Stopped, true),
+        (&[3, 3, 4], Impact::Stopped, false),
+        (&[2, 3, 3], Impact::Stopped, true),
+        (&[3, 3, 3], Impact::BadInput, true),
+    ];
+    for (counts, impact, is_partial) in cases {
         let mut scene = Scene::with_balancing();
-        let mut streak = Streak::default();
-        for _ in 0..Failing::PERSISTENT {
-            streak.handle_failure(scene.now);
+        let mut work = scene.failed_tasks(counts);
+        for task in &mut work {
+            task.impact = impact;
         }
-        let work = (0..failed).map(|task| {
-            let mut work = FailedWork::new(1, streak, "disk full".to_owned());
-            work.task = Some(task.to_string());
-            work.impact = impact;
-            work
-        });
         scene.workers[0].record_task_count(1, Some(TaskCount::Known(4)));
-        scene.workers[0].set_failed_work(work.collect());
+        scene.workers[0].set_failed_work(work);
         scene.run(INTERVAL * 8);
         let [(_, failing)] = Summary::of(&scene.view()).failing.try_into().unwrap();
-        assert_eq!((failing.partition, failing.is_partial), (1, is_partial), "{failed} {impact:?}");
-        assert_eq!(failing.error, format!("task {}: disk full", failed - 1));
+        assert_eq!((failing.partition, failing.is_partial), (1, is_partial), "{counts:?}");
+        assert!(!failing.is_running, "{counts:?}");
+        assert_eq!(failing.error, format!("task {}: disk full", counts.len() - 1));
+    }
+}
+
+#[test]
+fn a_failure_is_published_for_a_minute_and_a_persistent_one_until_its_work_has_recovered() {
+    let half_minute = Duration::from_secs(30);
+    for (failures, published) in [(2, [1, 0, 0]), (Failing::PERSISTENT, [1, 1, 0])] {
+        let mut scene = Scene::with_balancing();
+        // After runs of half a minute, the work has recovered once it has run for two minutes.
+        let mut streak = Streak::default();
+        for _ in 0..failures {
+            scene.run(half_minute);
+            streak.handle_failure(scene.now);
+            streak.handle_restart(scene.now);
+        }
+        scene.workers[0].set_failed_work(vec![FailedWork::new(1, streak, "timeout".to_owned())]);
+        for expected in published {
+            scene.run(half_minute * 3 / 2);
+            assert_eq!(Summary::of(&scene.view()).failing.len(), expected, "{failures} failures");
+        }
     }
 }
