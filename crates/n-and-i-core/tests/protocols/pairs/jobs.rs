@@ -15,9 +15,12 @@ fn deadline(worker: &Worker, job: &mut Job) -> u64 {
 
 /// Starts a graceful shutdown for which a standby waits.
 fn leave(worker: &mut Worker, now: u64) {
+    announce(worker, now, News::Announced { is_awaited: true });
+}
+
+fn announce(worker: &mut Worker, now: u64, news: News) {
     worker.input_at(now, n_and_i_core::Machine::handle_leave);
-    let reply =
-        HandOffReply { at: worker.server_time(), news: News::Announced { is_awaited: true } };
+    let reply = HandOffReply { at: worker.server_time(), news };
     worker.input_at(now, |machine, now| {
         machine.handle_hand_off(now, machine.in_flight().unwrap(), reply).unwrap();
     });
@@ -74,6 +77,7 @@ fn a_rebalance_ends_only_the_jobs_that_lose_a_task() {
         assert_eq!(deadline(&worker, job), 4_925, "the last renewal counts");
         assert!(!worker.machine.is_live(worker.now, job));
     }
+    assert!(worker.machine.is_live(worker.now, &mut kept));
     assert_eq!(deadline(&worker, &mut kept), 5_925);
 
     worker.register(counted(1, 4));
@@ -103,10 +107,24 @@ fn a_shutdown_extends_jobs_by_at_most_one_and_a_half_intervals() {
     assert_eq!(worker.machine.begin_job(worker.now, 1), None);
     assert!(!worker.machine.is_live(worker.now, &mut job));
     assert_eq!(deadline(&worker, &mut job), 3_925);
+    assert_eq!(worker.machine.drain_until(), Some(at(3_925)));
     worker.register(counted(1, 3));
     assert_eq!(deadline(&worker, &mut job), 4_500);
+    assert_eq!(worker.machine.drain_until(), Some(at(4_500)));
     worker.register(counted(1, 3));
     assert!(!worker.machine.may_finish(worker.now, &mut job));
+}
+
+#[test]
+fn a_job_keeps_its_last_renewal_if_one_reply_starts_both_a_rebalance_and_the_drain() {
+    let mut worker = Worker::settled();
+    let mut job = begin(&worker, 4);
+    worker.register(counted(1, 3));
+    // Without a standby, the worker works on until its next registration.
+    announce(&mut worker, 4_100, News::Announced { is_awaited: false });
+    worker.register(counted(1, 4));
+    assert_eq!(worker.machine.lease(), None);
+    assert_eq!(deadline(&worker, &mut job), 4_925);
 }
 
 #[test]
