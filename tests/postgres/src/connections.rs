@@ -3,9 +3,9 @@
 mod abandoned;
 mod replacement;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use n_and_i::partitions::{Answer, Request, Says};
+use n_and_i::partitions::{Answer, Request, Says, ViewRequest};
 use n_and_i::{Config, RegistrationError, Registry as _, WorkerId};
 use n_and_i_postgres::PostgresRegistry;
 use n_and_i_test_support::{Event, FailsAt, FaultProxy, Log, eventually_async, failing_pooler};
@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use tracing::instrument::WithSubscriber;
 
 use super::events::assert_documented;
+use super::owner::group;
 use super::upgrade::RELEASED_SCHEMA;
 use super::{Database, ask, comes_true, execute, pool};
 
@@ -140,10 +141,41 @@ async fn the_max_lifetime_of_the_pool_applies() {
     let pool =
         PgPoolOptions::new().max_lifetime(lifetime).connect_lazy(&url(&proxy, database.name()));
     let mut client = Client::connect(&pool.unwrap()).await;
-    let before = proxy.connections();
-    sleep(lifetime).await;
-    client.renew().await.unwrap();
-    assert!(proxy.connections() > before);
+    let registry = client.registry.clone();
+    registry.groups("").await.unwrap();
+    for request in ["renewal", "view", "list"] {
+        let before = proxy.connections();
+        sleep(lifetime).await;
+        match request {
+            "renewal" => client.renew().await.unwrap(),
+            "view" => drop(registry.view(&group("", "own"), ViewRequest::Version).await.unwrap()),
+            _ => drop(registry.groups("").await.unwrap()),
+        }
+        assert!(proxy.connections() > before, "{request}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "long run in real time"]
+async fn spare_connections_and_that_for_views_are_closed_after_a_minute_without_use() {
+    let database = Database::new();
+    let admin = database.pool(1);
+    let mut client = Client::connect(&database.pool(2)).await;
+    let (registry, started) = (client.registry.clone(), Instant::now());
+    let other = group("", "other");
+    let (joined, renewed) =
+        tokio::join!(registry.lease(&other, client.request.clone()), client.renew());
+    joined.and(renewed).unwrap();
+    registry.groups("").await.unwrap();
+    let renewals = async {
+        while started.elapsed() < Duration::from_secs(90) {
+            sleep(Duration::from_secs(1)).await;
+            client.renew().await.unwrap();
+        }
+        panic!("only the connection for renewals may stay open");
+    };
+    futures_lite::future::or(sessions_fall_to(1, &admin), renewals).await;
+    assert!(started.elapsed() >= Duration::from_mins(1), "closed after {:?}", started.elapsed());
 }
 
 #[tokio::test]
@@ -163,6 +195,20 @@ async fn old_functions_that_a_restore_brings_back_are_upgraded_again() {
     client.request.elapsed = Some((1, client.interval * 10));
     client.renew().await.unwrap();
     assert_eq!(ask(&pool, source).await, current);
+}
+
+#[tokio::test]
+async fn a_slow_upgrade_after_a_restore_does_not_hold_up_the_answer() {
+    let database = Database::new();
+    let pool = database.pool(1);
+    let mut client = Client::with_interval(&pool, Duration::from_secs(1)).await;
+    let slow_ddl = "CREATE FUNCTION stall() RETURNS event_trigger LANGUAGE plpgsql
+            AS 'BEGIN PERFORM pg_sleep(60); END';
+        CREATE EVENT TRIGGER stall ON ddl_command_start EXECUTE FUNCTION stall()";
+    execute(&pool, &format!("DROP SCHEMA n_and_i CASCADE; {RELEASED_SCHEMA}; {slow_ddl}")).await;
+    // This is below the registry's general timeout.
+    timeout(Duration::from_secs(9), client.renew()).await.unwrap().unwrap();
+    database.end_sessions().await;
 }
 
 #[tokio::test]
@@ -239,8 +285,11 @@ async fn a_failed_request_tells_whether_it_may_have_run_and_whether_a_retry_can_
         (FailsAt::Query, "XX000", "the quota is exceeded", "Unknown"),
     ] {
         proxy.redirect(failing_pooler(at, code, message));
-        let error = format!("{:?}", client.renew().await.unwrap_err());
-        assert!(error.starts_with(expected) && error.contains(message), "{code}: {error}");
+        let listed = client.registry.groups("").await;
+        for error in [client.renew().await.unwrap_err(), listed.unwrap_err()] {
+            let error = format!("{error:?}");
+            assert!(error.starts_with(expected) && error.contains(message), "{code}: {error}");
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::hash::{DefaultHasher, Hasher};
 use std::time::Duration;
 
-use n_and_i::partitions::{Answer, Request, Says};
+use n_and_i::partitions::{Answer, Request, Says, ViewRequest};
 use n_and_i::{Config, Group, RegistrationError, Registry, WorkerId};
 use n_and_i_postgres::PostgresRegistry;
 
@@ -53,6 +53,8 @@ async fn the_longest_allowed_group_names_and_interval_are_accepted() {
     for group in &groups {
         join(&registry, group).await.unwrap();
     }
+    pool.close().await;
+    registry.check_group(&groups[0]).await.expect("a name that always fits needs no query");
 }
 
 #[tokio::test]
@@ -79,4 +81,6 @@ async fn errors_name_the_field_the_value_and_the_limit() {
             assert!(reason.to_string().contains(expected), "{reason}");
         }
     }
+    let view = registry.view(&group("a\0", "x", MINUTE_MS), ViewRequest::Read).await;
+    assert!(matches!(view, Err(RegistrationError::Configuration(_))), "{view:?}");
 }

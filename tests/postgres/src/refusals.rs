@@ -7,6 +7,7 @@ use n_and_i_postgres::{ConnectError, PostgresRegistry};
 use n_and_i_test_support::{Group, eventually_async};
 
 use super::owner::Owner;
+use super::upgrade::{DISK_FULL, database_with};
 use super::{Database, ask, execute};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -73,6 +74,12 @@ async fn a_server_that_lacks_a_feature_is_not_mistaken_for_a_replica() {
     execute(&pool, refuse_ddl).await;
     let error = refusal(&pool).await;
     assert!(error.contains("lacks a feature"), "{error}");
+}
+
+#[tokio::test]
+async fn an_internal_error_of_the_server_is_not_mistaken_for_a_proxys_outage() {
+    let (_database, pool) = database_with(&DISK_FULL.replace("disk_full", "internal_error")).await;
+    assert!(refusal(&pool).await.contains("internal_error"));
 }
 
 /// Returns the error that ends `connect`.

@@ -4,13 +4,14 @@
 use n_and_i::partitions::{Note, Proposal, Request, Says, View, ViewReply, ViewRequest};
 use n_and_i::{RegistrationError, Registry as _, WorkerId};
 use n_and_i_postgres::PostgresRegistry;
+use n_and_i_test_support::FaultProxy;
 use sqlx::PgPool;
 use tokio::task::JoinSet;
 
-use super::connections::proxied_pool_of;
+use super::connections::{proxied_pool_of, url};
 use super::owner::{Owner, group};
 use super::upgrade::{RELEASED_SCHEMA, database_with};
-use super::{Database, ask, comes_true, execute, try_to_ask, waiting_for};
+use super::{Database, ask, comes_true, execute, pool, try_to_ask, waiting_for};
 
 impl Owner {
     /// Renews with the statement of release 601fc46, and checks that the reply has that release's
@@ -126,6 +127,30 @@ async fn a_running_worker_receives_a_drain_command_after_a_schema_upgrade() {
 }
 
 #[tokio::test]
+async fn a_user_who_may_not_call_the_functions_for_notes_renews_in_one_round_trip_and_reads() {
+    let (database, admin) = database_with(PostgresRegistry::SCHEMA).await;
+    let (user, reader) = database.user().await;
+    let grants = "GRANT USAGE ON SCHEMA n_and_i TO PUBLIC;
+        GRANT ALL ON ALL TABLES IN SCHEMA n_and_i TO PUBLIC;
+        REVOKE EXECUTE ON FUNCTION n_and_i.annotate_1, n_and_i.version_1 FROM PUBLIC";
+    execute(&admin, grants).await;
+    let proxy = FaultProxy::start(database.port());
+    let url = url(&proxy, database.name()).replace("postgres@", &format!("{user}@"));
+    let mut owner = Owner::start(&pool(&url, 1)).await;
+    owner.registry.groups("").await.unwrap();
+    let before = proxy.requests();
+    for _ in 0..8 {
+        owner.assert_renews().await;
+        owner.registry.groups("").await.unwrap();
+    }
+    assert_eq!(proxy.requests() - before, 16);
+
+    let mut connection = reader.acquire().await.unwrap();
+    let view = PostgresRegistry::read_view(&mut connection, &group("", "x")).await.unwrap();
+    assert_eq!(view.unwrap().workers[0].partitions.len(), 5);
+}
+
+#[tokio::test]
 async fn a_plan_and_a_command_with_damaged_stamps_are_replaced() {
     let (_database, pool) = database_with("").await;
     let mut owner = Owner::start(&pool).await;
@@ -193,13 +218,14 @@ async fn the_view_shows_the_current_owner_and_note_after_stale_rows_are_restored
         UPDATE workers SET worker = gen_random_uuid(); INSERT INTO n_and_i.workers_1 TABLE workers";
     execute(&pool, restore).await;
     let mut after = owner.read().await;
+    assert_eq!(after.workers.iter().filter(|worker| worker.id == owner.request.worker).count(), 1);
     after.workers.retain(|worker| !worker.partitions.is_empty());
     assert_eq!((after.version, after.workers), (before.version, before.workers));
     assert_eq!(owner.registry.groups("").await.unwrap(), ["x"]);
 }
 
 #[tokio::test]
-async fn a_reader_gets_only_the_version_if_more_workers_have_changed_than_a_reply_may_list() {
+async fn a_reader_gets_only_the_version_if_the_changes_are_too_many_or_unknown() {
     let (_database, pool) = database_with("").await;
     let owner = Owner::start(&pool).await;
     let ids: Vec<_> = (2..).map(WorkerId::from_u128).take(ViewRequest::MAX_CHANGED + 1).collect();
@@ -209,17 +235,20 @@ async fn a_reader_gets_only_the_version_if_more_workers_have_changed_than_a_repl
         owner.registry.lease(&group("", "x"), request).await.unwrap();
     }
     let View { era, token, version, .. } = owner.read().await;
-    let read = |ids: &[WorkerId]| {
-        owner.view(ViewRequest::ReadChanges { era, token: token.unwrap(), workers: ids.to_vec() })
+    let token = token.unwrap();
+    let read = |token, ids: &[WorkerId]| {
+        owner.view(ViewRequest::ReadChanges { era, token, workers: ids.to_vec() })
     };
-    let reply = read(&ids[1..]).await.unwrap();
+    let reply = read(token, &ids[1..]).await.unwrap();
     let ViewReply::Changes { view, .. } = reply else { panic!("{reply:?}") };
     assert_eq!(view.workers.len(), ViewRequest::MAX_CHANGED);
-    assert_eq!(read(&ids).await.unwrap(), ViewReply::Version(version));
+    assert_eq!(read(token, &ids).await.unwrap(), ViewReply::Version(version));
+    // The reader has seen a grant that the server has lost since.
+    assert_eq!(read(token + 1, &[]).await.unwrap(), ViewReply::Version(version));
 }
 
 #[tokio::test]
-async fn a_view_reader_reconnects_but_refuses_a_read_only_server() {
+async fn a_view_reader_reconnects_but_refuses_and_leaves_a_read_only_server() {
     let (database, pool) = database_with("").await;
     let owner = Owner::start(&pool).await;
     let version = owner.read().await.version;
@@ -232,6 +261,11 @@ async fn a_view_reader_reconnects_but_refuses_a_read_only_server() {
     database.end_sessions().await;
     let error = owner.view(ViewRequest::Version).await.unwrap_err();
     assert!(error.to_string().contains("connect to the primary"), "{error}");
+
+    // Only new sessions are writable again.
+    let unfence = fence.replace("= on", "= off");
+    execute(&database.pool(1), &format!("SET transaction_read_only = off; {unfence}")).await;
+    assert_eq!(owner.read().await.version, version);
 }
 
 #[tokio::test]

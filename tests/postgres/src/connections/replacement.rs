@@ -72,8 +72,9 @@ async fn a_read_only_connection_does_not_replace_a_working_connection() {
     let fence =
         format!("ALTER DATABASE {} SET default_transaction_read_only = on", database.name());
     execute(&admin, &fence).await;
-    let log = Log::default();
-    renew_until(&mut client, &log, async || log.count(WARNING) > 0).await;
+    let (log, started) = (Log::default(), Instant::now());
+    renew_until(&mut client, &log, async || log.count(WARNING) > 1).await;
+    assert!(started.elapsed() >= Duration::from_secs(1), "a retry must wait");
     let warning = log.find(WARNING).unwrap();
     assert_documented(&warning);
     assert_eq!(warning.fields["address"], format!("127.0.0.1:{}", proxy.port()));

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::{Counters, counters, save};
 use crate::url::tls_only_server;
-use crate::{ask, execute, pool};
+use crate::{ask, comes_true, execute, pool};
 
 #[tokio::test]
 async fn a_url_verifies_the_server_as_libpq_does() {
@@ -30,6 +30,11 @@ async fn a_url_verifies_the_server_as_libpq_does() {
     };
     let storage = connect("verify-ca", "server.pem").await.unwrap();
     save(&storage, 7, 1, None).await.unwrap();
+    // The tunnel must close its side too.
+    drop(storage);
+    let sessions =
+        "SELECT count(*) = 1 FROM pg_stat_activity WHERE backend_type = 'client backend'";
+    comes_true(&pool(&server.url("postgres"), 1), sessions).await;
     for (mode, root) in [("require", "other.pem"), ("verify-full", "server.pem")] {
         let error = connect(mode, root).await.unwrap_err().to_string();
         assert!(error.contains("certificate"), "{mode}: {error}");
