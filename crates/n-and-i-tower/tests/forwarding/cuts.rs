@@ -1,6 +1,5 @@
 //! When a forwarded response is cut short, and what its caller then sees.
 
-use std::future::{pending, ready};
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -8,49 +7,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use h2::Reason;
-use http::{Method, Request, Response, Uri};
+use http::{Method, Request, Response, Version};
 use http_body_util::{BodyExt, Channel};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use n_and_i_tower::{Body, ForwardLayer};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
-use tower::{BoxError, service_fn};
+use tower::service_fn;
 
 use crate::bodies::{End, Script, receive};
 use crate::clock::PacedClock;
 use crate::group::{Group, hand_over, layer};
+use crate::replies::Reply;
 use crate::servers::listen;
 use crate::transport::{http2, send};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
-
-/// What a scripted client makes of a request.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Reply {
-    Answer,
-    Silence,
-    Break,
-    ConnectError(ErrorKind),
-}
-
-impl Reply {
-    pub(crate) async fn perform(self) -> Result<Response<Body>, BoxError> {
-        match self {
-            Self::Answer => Ok(Response::default()),
-            Self::Silence => pending().await,
-            Self::Break => Err(io::Error::from(ErrorKind::ConnectionReset).into()),
-            // Only `hyper-util`'s client can make its error. This connector opens no socket.
-            Self::ConnectError(kind) => {
-                let fail = move |_| ready(Err::<TokioIo<TcpStream>, _>(io::Error::from(kind)));
-                let client =
-                    Client::builder(TokioExecutor::new()).build::<_, Body>(service_fn(fail));
-                Err(client.get(Uri::from_static("http://a:1")).await.unwrap_err().into())
-            }
-        }
-    }
-}
 
 fn grpc_call() -> Request<Body> {
     let mut request = http2(Method::POST, "/key", Body::default());
@@ -67,7 +38,7 @@ async fn relay(layer: ForwardLayer, response: Response<Body>, to_pings: Reply) -
             if let Some(response) = response {
                 return Ok(response);
             }
-            assert_eq!(request.method(), Method::OPTIONS);
+            assert_eq!((request.method(), request.version()), (&Method::OPTIONS, Version::HTTP_2));
             assert_eq!(request.uri(), "http://a:1/.n-and-i-ping");
             to_pings.perform().await
         }
@@ -107,6 +78,19 @@ async fn a_quiet_response_is_cut_two_seconds_after_a_takeover_if_a_ping_gets_no_
             }
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_former_owner_that_freezes_long_after_the_takeover_is_cut_off_too() {
+    let group = Group::new();
+    let (owner, front) = (group.owner("a:1").await, group.bystander());
+    let frozen_at = Instant::now() + 20 * SECOND;
+    let quiet = Response::new(Body::new(Script::new(&[], End::Stall)));
+    let response = relay(layer(&front), quiet, Reply::AnswerUntil(frozen_at)).await;
+    let reader = tokio::spawn(receive(response.into_body()));
+    hand_over(&owner, &front).await;
+    assert_eq!(timeout(MINUTE, reader).await.unwrap().unwrap().1, End::Error);
+    assert!((SECOND..=4 * SECOND).contains(&frozen_at.elapsed()), "{:?}", frozen_at.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
@@ -177,12 +161,22 @@ async fn a_broken_grpc_stream_is_unavailable_unless_it_is_inside_a_message_of_ov
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_response_to_a_grpc_call_that_is_not_grpc_itself_passes_unchanged() {
+async fn a_broken_response_ends_with_an_error_unless_it_is_grpc_over_http2() {
     let (_owner, forward) = Group::with_owner("a:1").await;
-    for (status, content_type) in [(200, "text/plain"), (403, "application/grpc")] {
-        let response = Response::builder().status(status).header("content-type", content_type);
-        let response = response.body(Body::new(Script::new(&[b"no"], End::Error))).unwrap();
-        let response = relay(forward.clone(), response, Reply::Answer).await;
+    for (version, status, content_type) in [
+        (Version::HTTP_2, 200, "text/plain"),
+        (Version::HTTP_2, 403, "application/grpc"),
+        // HTTP/1.1 may drop the trailers with the status, so that the part would look complete.
+        (Version::HTTP_11, 200, "application/grpc"),
+    ] {
+        let owner = service_fn(move |_| async move {
+            let response = Response::builder().status(status).header("content-type", content_type);
+            response.header("content-length", 9).body(Script::new(&[b"no"], End::Error))
+        });
+        let mut request = grpc_call();
+        *request.version_mut() = version;
+        let response = send(&forward.clone().with_client(owner), request).await;
+        assert_eq!(response.headers()["content-length"], "9");
         assert_eq!(receive(response.into_body()).await, (b"no".into(), End::Error));
     }
 }

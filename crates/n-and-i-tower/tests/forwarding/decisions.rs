@@ -137,6 +137,16 @@ async fn a_handlers_own_421_is_passed_on() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_response_with_the_forwarding_header_is_no_refusal_unless_its_status_is_421() {
+    let (_owner, forward) = Group::with_owner("a:1").await;
+    // An outer layer on the owner may copy a request's headers into the response.
+    let mirror = service_fn(async |_| {
+        Response::builder().header("n-and-i-forwarded", "/").body(Body::default())
+    });
+    assert_eq!(ask(&forward.with_client(mirror), "/key").await.0, 200);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_deadline_is_the_same_for_local_and_forwarded_requests() {
     let (owner, forward) = Group::with_owner("a:1").await;
     for layer in [layer(&owner), unanswered(forward)] {

@@ -1,28 +1,30 @@
 //! What a caller and an operator learn when the layer gives up. In virtual time.
 
-use std::io::ErrorKind;
+use std::future::pending;
+use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-use http::{Request, Response};
+use futures_util::future::join_all;
+use h2::Reason;
+use http::{Method, Request, Response};
+use http_body::Body as _;
+use http_body_util::{BodyExt, Channel};
 use n_and_i::Config;
 use n_and_i_test_support::Log;
 use n_and_i_tokio::TestRegistry;
-use n_and_i_tower::{Body, ForwardError, ForwardLayer};
+use n_and_i_tower::{Body, ForwardError, ForwardLayer, Miss};
 use tokio::time::{Instant, sleep, timeout};
 use tower::{BoxError, Layer, ServiceExt, service_fn};
 
 use crate::bodies::{End, Script, receive};
-use crate::cuts::Reply;
 use crate::decisions::{ask, delivering};
 use crate::group::{Group, key_of, layer, status_and_text};
+use crate::replies::{Reply, replying, replying_in_turn};
 use crate::servers::never_local;
 use crate::telemetry::reports::Reports;
+use crate::transport::{Ending, http2, send, sized};
 
 const SECOND: Duration = Duration::from_secs(1);
-
-fn replying(layer: &ForwardLayer, reply: Reply) -> ForwardLayer {
-    layer.clone().with_client(service_fn(move |_| reply.perform()))
-}
 
 /// Gives the layer an owner that reads each upload to its end or its error, and then replies.
 fn reading_first(layer: &ForwardLayer, reply: fn() -> Option<Response<Body>>) -> ForwardLayer {
@@ -111,6 +113,49 @@ async fn each_error_has_its_documented_status_grpc_code_and_outcome() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn every_request_that_no_owner_took_says_why() {
+    let (_owner, forward) = Group::with_owner("a:1").await;
+    let forward = forward.with_timeout(2 * SECOND);
+    let unreachable: fn(&Miss) -> bool = |miss| matches!(miss, Miss::Unreachable(_));
+    let unprocessed: fn(&Miss) -> bool = |miss| matches!(miss, Miss::Unprocessed(_));
+    for (reply, is_expected) in [
+        (Reply::ConnectError(ErrorKind::TimedOut), unreachable),
+        (Reply::Http2Error(Ending::Reset(Reason::REFUSED_STREAM)), unprocessed),
+    ] {
+        // Most requests for an unreachable owner only wait for the attempts of others.
+        let layer = replying(&forward, reply);
+        let requests = (0..20).map(async |number| {
+            sleep(number * SECOND / 100).await;
+            call(&layer, &[], Script::new(&[], End::Complete)).await
+        });
+        for response in join_all(requests).await {
+            match response.extensions().get() {
+                Some(ForwardError::NoOwner { last, .. }) if is_expected(last) => {}
+                error => panic!("{reply:?} gave {error:?}"),
+            }
+        }
+    }
+}
+
+/// hyper can report a GOAWAY for a request that it has queued, and that the server still accepts.
+/// It has not read the request's body in that case.
+#[tokio::test(start_paused = true)]
+async fn a_custom_clients_goaway_before_it_reads_the_body_repeats_only_a_safe_empty_request() {
+    let (_owner, forward) = Group::with_owner("a:1").await;
+    for (reason, method, length, status) in [
+        (Reason::NO_ERROR, Method::GET, 0, 200),
+        (Reason::NO_ERROR, Method::GET, 3, 502),
+        (Reason::NO_ERROR, Method::POST, 0, 502),
+        (Reason::REFUSED_STREAM, Method::POST, 0, 502),
+    ] {
+        let go_away = Reply::Http2Error(Ending::GoAway { last_stream: 0, reason });
+        let layer = replying_in_turn(&forward, &[go_away, Reply::Answer]);
+        let response = send(&layer, http2(method.clone(), "/key", sized(length))).await;
+        assert_eq!(response.status(), status, "{method} of {length} bytes");
+    }
+}
+
 /// Clients take a plain 504, as older versions of the layer send it, for `UNAVAILABLE`.
 #[tokio::test(start_paused = true)]
 async fn an_owners_504_becomes_deadline_exceeded_only_for_a_grpc_call_without_a_status() {
@@ -150,6 +195,29 @@ async fn a_grpc_call_waits_for_an_owner_for_the_layers_timeout_and_runs_for_its_
             panic!("{response:?} must be a timeout");
         };
         assert_eq!(*timeout, Duration::from_secs(seconds));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_timeout_of_a_grpc_call_without_a_deadline_starts_after_its_last_message() {
+    let owner = Group::new().owner("a:1").await;
+    let read_and_hang = service_fn(async |request: Request<Body>| {
+        let mut body = request.into_body();
+        while !body.is_end_stream() && body.frame().await.is_some() {}
+        pending::<io::Result<Response<Body>>>().await
+    });
+    let (mut sender, slow) = Channel::<bytes::Bytes>::new(1);
+    tokio::spawn(async move {
+        sender.send_data("a".into()).await.unwrap();
+        sleep(40 * SECOND).await;
+    });
+    let whole = Script::new(&[b"a"], End::Complete);
+    for (body, seconds) in [(Body::new(slow), 70), (Body::new(whole), 30)] {
+        let request = Request::post("/key").header(GRPC.0, GRPC.1).body(body).unwrap();
+        let start = Instant::now();
+        let response = timeout(100 * SECOND, layer(&owner).layer(read_and_hang).oneshot(request));
+        assert_eq!(response.await.unwrap().unwrap().headers()["grpc-status"], "4");
+        assert_eq!(start.elapsed().as_secs(), seconds);
     }
 }
 

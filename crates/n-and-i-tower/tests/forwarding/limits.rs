@@ -11,7 +11,7 @@ use axum::routing::any;
 use axum::{Extension, Router};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use http::{HeaderMap, HeaderName, Method, Response, StatusCode};
+use http::{HeaderMap, HeaderName, Method, Response, StatusCode, Version};
 use http_body::Frame;
 use http_body_util::{BodyExt, Channel, StreamBody};
 use n_and_i::Shard;
@@ -21,6 +21,7 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
+use crate::bodies::{End, Script, receive};
 use crate::clock::PacedClock;
 use crate::group::{Group, layer, status_and_text};
 use crate::servers::{front, in_front_of, listen};
@@ -120,22 +121,59 @@ async fn only_one_http2_window_is_buffered_for_a_caller_that_stops_reading() {
 async fn an_upload_goes_on_after_a_complete_response() {
     let (lengths, mut received) = mpsc::unbounded_channel();
     let accept = async move |request: Request| {
+        let answer = Script::new(&[b"later"], End::Complete);
+        let answer = if request.uri().path() == "/sized" { answer.with_length(5) } else { answer };
         tokio::spawn(async move {
             lengths.send(request.into_body().collect().await.unwrap().to_bytes().len()).unwrap();
         });
-        (StatusCode::ACCEPTED, "later")
+        Response::new(answer)
     };
     let (listener, address) = listen().await;
     let (_owner, forward) = Group::with_owner(&address).await;
     let _clock = PacedClock::start();
     serve(listener, Router::new().fallback(accept));
 
-    let (mut upload, body) = Channel::<Bytes>::new(1);
-    let response = send(&forward, http2(Method::PUT, "/", Body::new(body))).await;
-    assert_eq!(status_and_text(response).await, (StatusCode::ACCEPTED, "later".to_owned()));
-    upload.send_data(vec![7; 3_000_000].into()).await.unwrap();
-    drop(upload);
-    assert_eq!(timeout(PATIENCE, received.recv()).await.unwrap(), Some(3_000_000));
+    for version in [Version::HTTP_11, Version::HTTP_2] {
+        for path in ["/sized", "/streamed"] {
+            let (mut upload, body) = Channel::<Bytes>::new(1);
+            let mut request = http2(Method::PUT, path, Body::new(body));
+            *request.version_mut() = version;
+            let response = send(&forward, request).await;
+            assert_eq!(receive(response.into_body()).await, (b"later".into(), End::Complete));
+            upload.send_data(vec![7; 3_000_000].into()).await.unwrap();
+            drop(upload);
+            assert_eq!(timeout(PATIENCE, received.recv()).await.unwrap(), Some(3_000_000));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_response_without_a_length_is_complete_after_a_close_but_not_after_a_reset() {
+    let (listener, address) = listen().await;
+    let (_owner, forward) = Group::with_owner(&address).await;
+    let _clock = PacedClock::start();
+    for expected in [End::Complete, End::Error] {
+        let (mut upload, body) = Channel::<Bytes>::new(1);
+        let answer = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            while stream.read_u8().await.unwrap() != b'!' {}
+            stream.write_all(b"HTTP/1.1 200 OK\r\n\r\npart").await.unwrap();
+            stream
+        };
+        let request = Request::put("/!").body(Body::new(body)).unwrap();
+        let (response, mut stream) = tokio::join!(send(&forward, request), answer);
+        let mut body = response.into_body();
+        read(&mut body, "part".len()).await;
+        if expected == End::Complete {
+            stream.shutdown().await.unwrap();
+        } else {
+            // The socket reports the reset only to the upload's next write, and not to a read.
+            socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)).unwrap();
+            drop(stream);
+            upload.send_data("more".into()).await.unwrap();
+        }
+        assert_eq!(timeout(PATIENCE, receive(body)).await.unwrap().1, expected);
+    }
 }
 
 /// Sends an HTTP/1.1 request with `count` headers, and returns the whole response.

@@ -140,6 +140,26 @@ async fn an_owner_that_has_never_served_refuses_a_forwarded_request_after_half_o
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_owner_that_has_served_before_is_not_blamed_for_a_missing_call_to_serve() {
+    let peers = Group::new().discover("a:1", 1);
+    let worker = peers.handle();
+    let state: Counters = KeyedState::new(peers.handle(), MemoryStorage::new());
+    let owner = ForwardLayer::for_state(state.clone(), |_| Some(7));
+    let slow_from = Instant::now() + SETTLING;
+    tokio::spawn(peers.run_each(async move |partition| {
+        partition.pause(if Instant::now() < slow_from { Duration::ZERO } else { NEVER }).await;
+        state.serve(&partition).await
+    }));
+    assert_eq!(ask(&owner, "/").await.0, 200);
+    worker.force_drain().unwrap();
+    sleep(SETTLING).await;
+    worker.resume();
+    until_owner_of_first_partition(&worker).await;
+    let (status, text) = ask(&owner, "/").await;
+    assert!(status == 503 && text.contains("still loading"), "{text}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn requests_wait_for_a_late_call_to_serve() {
     let delay = Duration::from_secs(20);
     let replicas = Replicas::start(delay, typed_layer).await;

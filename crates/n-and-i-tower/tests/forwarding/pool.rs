@@ -9,6 +9,7 @@ use std::time::Duration;
 use axum::Router;
 use futures_util::future::join_all;
 use http::{Method, Response, Version};
+use n_and_i_test_support::eventually_async;
 use n_and_i_tower::Body;
 use tokio::time::{Instant, sleep, timeout};
 use tower::{Layer, ServiceExt, service_fn};
@@ -16,7 +17,7 @@ use tower::{Layer, ServiceExt, service_fn};
 use crate::clock::PacedClock;
 use crate::group::{Group, hand_over, layer};
 use crate::servers::{listen, serve_connection};
-use crate::transport::{Call, http2, send, serve, streams};
+use crate::transport::{Call, http2, read, send, serve, sized, streams};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -104,6 +105,108 @@ async fn a_connection_carries_100_streams_and_the_first_32_open_uploads_get_one_
 }
 
 #[tokio::test(start_paused = true)]
+async fn uploads_that_cannot_block_each_other_share_one_connection() {
+    let (listener, address) = listen().await;
+    let (_owner, forward) = Group::with_owner(&address).await;
+    let _clock = PacedClock::start();
+    let connections = serve(listener, streams());
+    let echo = async |length| {
+        let response = send(&forward, http2(Method::PUT, "/", sized(length))).await;
+        read(&mut response.into_body(), length).await;
+    };
+    join_all([1_000; 20].map(echo)).await;
+    for _ in 0..2 {
+        // The pauses let the connection's window recover.
+        echo(1_500_000).await;
+        sleep(SECOND / 5).await;
+        Call::open(&forward, "/").await.echo(3).await;
+        sleep(SECOND / 5).await;
+    }
+    assert_eq!(connections.load(Ordering::SeqCst), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_avoids_the_only_connection_if_unread_uploads_can_fill_its_window() {
+    let check = async |(lengths, simultaneous): (&[usize], usize)| {
+        let (listener, address) = listen().await;
+        let (_owner, forward) = Group::with_owner(&address).await;
+        serve(listener, streams());
+        let mut held = Vec::new();
+        for &length in lengths {
+            held.push(send(&forward, http2(Method::PUT, "/hold", sized(length))).await);
+            sleep(SECOND / 10).await;
+        }
+        // This upload has not used any of the window yet when the next one is placed.
+        let hold = send(&forward, http2(Method::PUT, "/hold", sized(simultaneous)));
+        let echo = send(&forward, http2(Method::PUT, "/", sized(1_500_000)));
+        let (_held, response) = tokio::join!(hold, echo);
+        read(&mut response.into_body(), 1_500_000).await;
+    };
+    let _clock = PacedClock::with_speedup(2);
+    // hyper's server has a window of 1 MiB.
+    let cases = [(&[3 << 20][..], 0), (&[1 << 20], 0), (&[1 << 19, 1 << 19], 0), (&[0], 3 << 20)];
+    join_all(cases.map(check)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_task_outlives_an_http1_connection_that_the_owner_closes_after_its_response() {
+    let (listener, address) = listen().await;
+    let (_owner, forward) = Group::with_owner(&address).await;
+    let _clock = PacedClock::start();
+    let closing = async || ([("connection", "close")], vec![7; 1_000_000]);
+    serve(listener, Router::new().fallback(closing));
+    let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
+    // The pool starts one task that stays.
+    let lasting_tasks = tasks() + 1;
+    for _ in 0..3 {
+        read(&mut send(&forward, http::Request::default()).await.into_body(), 1_000_000).await;
+    }
+    eventually_async("the tasks end", || (tasks() <= lasting_tasks).then_some(())).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_http2_connection_that_the_owner_has_closed_without_a_goaway_is_replaced() {
+    let (listener, address) = listen().await;
+    let (_owner, forward) = Group::with_owner(&address).await;
+    let _clock = PacedClock::start();
+    for _ in 0..2 {
+        let accept = async {
+            let answer = service_fn(async |_| Ok::<_, Infallible>(Response::default()));
+            tokio::spawn(serve_connection(listener.accept().await.unwrap().0, answer))
+        };
+        let (response, server) = tokio::join!(
+            send(&forward, http2(Method::POST, "/", sized(3))),
+            timeout(20 * SECOND, accept)
+        );
+        assert_eq!(response.status(), 200);
+        server.unwrap().abort();
+        sleep(SECOND / 5).await;
+    }
+}
+
+/// Linux ignores connection attempts while a listener's queue is full, as a vanished host does.
+#[cfg(target_os = "linux")]
+#[tokio::test(start_paused = true)]
+async fn a_connect_that_hangs_is_given_up_after_one_second() {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let listener = socket.listen(0).unwrap();
+    let address = listener.local_addr().unwrap();
+    let (_owner, forward) = Group::with_owner(&address.to_string()).await;
+    sleep(SECOND).await;
+    let _clock = PacedClock::with_speedup(2);
+    let mut queued = Vec::new();
+    while let Ok(stream) = timeout(SECOND / 2, tokio::net::TcpStream::connect(address)).await {
+        queued.push(stream.unwrap());
+    }
+
+    // The request fails as soon as it would have to wait for a retry.
+    let start = Instant::now();
+    let response = send(&forward.with_waiting_limit(0), http::Request::default()).await;
+    assert_eq!((response.status().as_u16(), start.elapsed().as_secs()), (503, 1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn sixteen_new_streams_are_cancelled_at_once_and_further_ones_when_they_are_two_seconds_old()
 {
     let (listener, address) = listen().await;
@@ -124,5 +227,12 @@ async fn sixteen_new_streams_are_cancelled_at_once_and_further_ones_when_they_ar
     sleep(SECOND * 3 / 4).await;
     assert_eq!(Arc::weak_count(&handlers), 4);
     sleep(SECOND).await;
+    assert_eq!(Arc::weak_count(&handlers), 0);
+
+    // The earlier resets no longer count.
+    timeout(SECOND / 2, send(&forward, http2(Method::GET, "/", Body::default())))
+        .await
+        .unwrap_err();
+    sleep(SECOND * 3 / 4).await;
     assert_eq!(Arc::weak_count(&handlers), 0);
 }

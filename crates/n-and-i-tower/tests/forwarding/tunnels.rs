@@ -1,5 +1,7 @@
 //! What a `CONNECT` carries, as a WebSocket over HTTP/2 uses it.
 
+use std::time::Duration;
+
 use axum::Router;
 use axum::extract::Request;
 use axum::response::IntoResponse;
@@ -9,7 +11,7 @@ use hyper_util::rt::TokioIo;
 use n_and_i_tower::Body;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::clock::PacedClock;
 use crate::group::status_and_text;
@@ -17,7 +19,8 @@ use crate::protocols::http2_to;
 use crate::servers::in_front_of;
 use crate::transport::PATIENCE;
 
-/// Refuses `/closed`. Otherwise it reads the tunnel to its end, and only then sends it all back.
+/// Refuses `/closed`, and never reads `/unread`. It reads any other tunnel to its end, and only
+/// then sends it all back.
 fn mirror() -> Router {
     Router::new().fallback(async |mut request: Request| {
         if request.uri().path() == "/closed" {
@@ -26,6 +29,9 @@ fn mirror() -> Router {
         let upgrade = hyper::upgrade::on(&mut request);
         tokio::spawn(async move {
             let mut tunnel = TokioIo::new(upgrade.await.unwrap());
+            if request.uri().path() == "/unread" {
+                std::future::pending::<()>().await;
+            }
             let mut data = Vec::new();
             tunnel.read_to_end(&mut data).await.unwrap();
             tunnel.write_all(&data).await.unwrap();
@@ -56,7 +62,12 @@ async fn a_tunnel_carries_megabytes_and_stays_open_after_one_direction_has_ended
         let request = request.extension(Protocol::from_static("websocket")).body(Body::default());
         http2_to(&address).await.send_request(request.unwrap()).await.unwrap()
     };
-    assert_mirrored(TokioIo::new(hyper::upgrade::on(connect("/").await).await.unwrap())).await;
+    let open = async |path| TokioIo::new(hyper::upgrade::on(connect(path).await).await.unwrap());
+    let (mut unread, mirrored) = (open("/unread").await, open("/").await);
+    // A tunnel that nobody reads must not block the other one.
+    tokio::spawn(async move { unread.write_all(&vec![7; 10_000_000]).await });
+    sleep(Duration::from_millis(200)).await;
+    assert_mirrored(mirrored).await;
     let refusal = status_and_text(connect("/closed").await).await;
     assert_eq!(refusal, (StatusCode::FORBIDDEN, "closed".to_owned()));
 

@@ -23,8 +23,9 @@ use crate::bodies::{End, Script, receive};
 use crate::clock::PacedClock;
 use crate::decisions::{ask, delivering, handler};
 use crate::group::{Group, Worker, crash, hand_over, layer, until_owner_of_first_partition};
+use crate::replies::Reply;
 use crate::servers::{front, listen};
-use crate::transport::send;
+use crate::transport::{self, Ending, send};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -88,7 +89,8 @@ async fn a_hung_or_cancelled_retry_does_not_block_other_requests_to_the_same_own
     for is_cancelled in [false, true] {
         let (_owner, forward) = Group::with_owner("a:1").await;
         let attempts = Arc::new(AtomicUsize::new(0));
-        let forward = forward.with_client(service_fn(move |_| {
+        // A request no longer counts as waiting once its retry is in flight.
+        let forward = forward.with_waiting_limit(1).with_client(service_fn(move |_| {
             let number = attempts.fetch_add(1, Ordering::SeqCst);
             async move {
                 match number {
@@ -112,17 +114,26 @@ async fn a_hung_or_cancelled_retry_does_not_block_other_requests_to_the_same_own
 
 #[tokio::test(start_paused = true)]
 async fn retries_to_a_worker_that_keeps_refusing_back_off() {
-    let (_owner, forward) = Group::with_owner("a:1").await;
-    let attempts = Arc::new(AtomicUsize::new(0));
-    let counter = Arc::clone(&attempts);
-    let forward = forward.with_client(service_fn(move |_| {
-        counter.fetch_add(1, Ordering::SeqCst);
-        let refusal = Response::builder().status(421).header("n-and-i-forwarded", "not-owner");
-        std::future::ready(refusal.body(Body::default()))
-    }));
-    assert_eq!(ask(&forward, "/key").await.0, 503);
-    let attempts = attempts.load(Ordering::SeqCst);
-    assert!((30..135).contains(&attempts), "{attempts} in 30 s");
+    for is_refused_by_server in [false, true] {
+        let (_owner, forward) = Group::with_owner("a:1").await;
+        let attempts = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&attempts);
+        let forward = forward.with_client(service_fn(move |_| {
+            counter.fetch_add(1, Ordering::SeqCst);
+            async move {
+                if is_refused_by_server {
+                    let ending = Ending::Reset(h2::Reason::REFUSED_STREAM);
+                    return Reply::Http2Error(ending).perform().await;
+                }
+                let refusal =
+                    Response::builder().status(421).header("n-and-i-forwarded", "not-owner");
+                Ok(refusal.body(Body::default())?)
+            }
+        }));
+        assert_eq!(ask(&forward, "/key").await.0, 503);
+        let attempts = attempts.load(Ordering::SeqCst);
+        assert!((30..135).contains(&attempts), "{attempts} in 30 s");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -169,6 +180,19 @@ async fn requests_fail_fast_when_all_replicas_are_shutting_down() {
         let (status, text) = last.unwrap();
         assert_eq!((status.as_u16(), &*text), (503, "the last replica is shutting down"));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_replica_waits_for_a_successor_that_has_joined_a_moment_ago() {
+    let group = Group::new();
+    let stopping = group.owner("a:1").await;
+    stopping.handle().shutdown();
+    sleep(SECOND).await;
+    assert_eq!(ask(&layer(&stopping), "/key").await.0, 503);
+    let successor = group.join("b:1");
+    sleep(SECOND / 1000).await;
+    let forward = delivering(layer(&stopping), &layer(&successor));
+    assert_eq!(ask(&forward, "/key").await.1, r#"Some("b:1") b"abc""#);
 }
 
 #[tokio::test(start_paused = true)]
@@ -290,6 +314,49 @@ async fn uploads_waiting_for_an_owner_are_buffered_within_a_memory_budget_and_ar
     hand_over(&owner, &successor).await;
     assert_eq!(short.await.unwrap(), 48 << 10);
     assert_eq!(uploads.remove(0).await.unwrap(), 2 << 20);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_is_buffered_again_after_a_failed_attempt_but_not_during_it() {
+    let (_owner, forward) = Group::with_owner("a:1").await;
+    let forward = forward.with_client(service_fn(async |mut request: Request<Body>| {
+        if request.body_mut().frame().await.is_none() {
+            return Ok(Response::new(Body::default()));
+        }
+        sleep(SECOND).await;
+        Err(io::Error::from(io::ErrorKind::ConnectionRefused))
+    }));
+    // Once the owner is known, the upload does not wait for a lookup.
+    send(&forward, Request::new(Body::default())).await;
+    let (_upload, read) = spawn_upload(&forward, 128, &[]);
+    sleep(SECOND / 2).await;
+    assert_eq!(read.load(Ordering::SeqCst), 1, "the owner's backpressure must reach the caller");
+    sleep(SECOND).await;
+    assert_eq!(read.load(Ordering::SeqCst), 1 + 64);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_open_upload_returns_its_part_of_the_budget_once_its_buffer_has_been_read() {
+    let group = Group::new();
+    let (owner, successor) = (group.owner("a:1").await, group.bystander());
+    let (forward, _) = Network::attach(layer(&successor), Duration::ZERO);
+    let uploads = (0..64).map(async |_| {
+        let body = Script::new(&[&vec![7; 1 << 20]], End::Stall);
+        let request = Request::post("/key").version(Version::HTTP_2).body(body).unwrap();
+        let mut body = forward.layer(service_fn(echo)).oneshot(request).await.unwrap().into_body();
+        transport::read(&mut body, 1 << 20).await;
+        body
+    });
+    let moved = async {
+        sleep(SECOND / 10).await;
+        hand_over(&owner, &successor).await;
+    };
+    let _open = tokio::join!(join_all(uploads), moved);
+
+    hand_over(&successor, &owner).await;
+    let (_upload, read) = spawn_upload(&forward, 3, &[]);
+    sleep(SECOND / 100).await;
+    assert_eq!(read.load(Ordering::SeqCst), 3);
 }
 
 #[tokio::test(start_paused = true)]
