@@ -191,11 +191,14 @@ async fn an_unusable_primary_does_not_send_workers_to_an_unrelated_one() {
 #[tokio::test]
 async fn one_live_sentinel_is_enough_for_a_worker_with_a_short_timeout() {
     let primary = RedisServer::start();
-    let [live, frozen, also_frozen, dead] = [(); 4].map(|()| watching(&primary, ""));
+    let [live, frozen, also_frozen] = [(); 3].map(|()| watching(&primary, ""));
     frozen.suspend();
     also_frozen.suspend();
-    let registry = unconnected(&[&frozen, &also_frozen, &dead, &live]);
-    drop(dead);
+    // The port stays claimed, so that no sentinel of a parallel test can answer there.
+    let dead = Port::claim();
+    let url = Sentinel::url_of(&[&frozen, &also_frozen, &live])
+        .replace("//", &format!("//127.0.0.1:{},", dead.number()));
+    let registry = RedisRegistry::from_locator(n_and_i_redis::Locator::new(&url).unwrap());
     // Like a worker, cancel each request long before the wait for the frozen sentinels is over.
     let requests = async {
         loop {
