@@ -120,8 +120,8 @@ async fn a_worker_whose_hand_offs_are_denied_warns_and_still_works() {
     let worker = start(&PollLink { link: Server::new().link(), outage }, 5);
     pass(60.0).await;
     assert_eq!(worker.status().state, WorkerState::Active);
-    let expected = "WARN hand-off failed \
-                    error=a configuration problem prevents registration: NOPERM group=feeds";
+    let error = RegistrationError::Configuration("NOPERM".into());
+    let expected = format!("WARN hand-off failed error={error} group=feeds");
     assert_eq!(take_warnings(&log), [expected]);
 }
 

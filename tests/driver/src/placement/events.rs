@@ -7,19 +7,13 @@ use n_and_i::partitions::{PartitionSet, Proposal, ViewRequest};
 use n_and_i::placement::Summary;
 use n_and_i_test_support::Log;
 use n_and_i_test_support::paused::{join, partitions, pass};
-use n_and_i_tokio::{Config, Handle, Owner, Partitions, Peers};
+use n_and_i_tokio::{Config, Handle, Owner, Partitions};
 use tracing::subscriber::set_default;
 
 use super::{balanced, registry};
 use crate::fixtures::events::logged;
 use crate::fixtures::fleet::read_view;
-use crate::fixtures::spawn::spawn_boxed;
-
-fn read_changes(mut peers: Peers<Partitions>) -> Handle {
-    let handle = peers.handle();
-    spawn_boxed(async move { while peers.next().await.is_some() {} });
-    handle
-}
+use crate::fixtures::spawn::read_changes;
 
 fn named(name: &str) -> Config<Partitions> {
     balanced().with_worker_name(name).unwrap()

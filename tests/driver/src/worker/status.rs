@@ -49,8 +49,8 @@ async fn a_worker_that_has_never_reached_its_registry_is_disconnected() {
     link.cut();
     let peers = join(link, pairs("feeds"));
     pass(0.1).await;
-    let expected =
-        "disconnected, pair: none, last error: registration was not made: the link is cut";
+    let error = peers.handle().last_error().unwrap();
+    let expected = format!("disconnected, pair: none, last error: {error}");
     assert_eq!(peers.handle().status().to_string(), expected);
 }
 

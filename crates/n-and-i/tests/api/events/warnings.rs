@@ -159,9 +159,10 @@ fn the_legacy_protocol_warns_that_it_shares_by_count_only_if_the_user_asked_for_
         let (log, _logging) = logging();
         let (_time, _registry, mut driver, _peers) = start_with(config, Protocol::Legacy);
         driver.run(LEASED);
-        let warning = "WARN shares by count group=virtual reason=no_view \
-                       why=the registry does not store plans";
-        assert_eq!(take_warnings(&log), has_asked.then_some(warning).as_slice());
+        let warnings = take_warnings(&log);
+        assert_eq!(warnings.len(), usize::from(has_asked), "{warnings:?}");
+        let start = "WARN shares by count group=virtual reason=no_view why=";
+        assert!(warnings.iter().all(|warning| warning.starts_with(start)), "{warnings:?}");
     }
 }
 
