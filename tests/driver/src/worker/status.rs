@@ -10,14 +10,14 @@ use crate::worker::moved::work;
 
 /// Returns the states in the next `seconds`, each with whether it is healthy.
 async fn states_within(seconds: u32, worker: &Handle) -> Vec<(&'static str, bool)> {
-    let mut states = Vec::new();
+    let mut history = Vec::new();
     for _ in 0..10 * seconds {
         let status = worker.status();
-        states.push((status.state.as_str(), status.is_healthy()));
+        history.push((status.state.as_str(), status.is_healthy()));
         pass(0.1).await;
     }
-    states.dedup();
-    states
+    history.dedup();
+    history
 }
 
 #[tokio::test(start_paused = true)]

@@ -12,9 +12,9 @@ use super::timing::{LONG_INTERVAL, vacant_server};
 fn log_lines_and_relayed_lines_are_each_written_with_a_single_write() {
     let server = vacant_server();
     // Each write to this socket arrives as a separate datagram.
-    let (reader, writer) = UnixDatagram::pair().unwrap();
-    reader.set_nonblocking(true).unwrap();
-    let output = || OwnedFd::from(writer.try_clone().unwrap());
+    let (receiver, sender) = UnixDatagram::pair().unwrap();
+    receiver.set_nonblocking(true).unwrap();
+    let output = || OwnedFd::from(sender.try_clone().unwrap());
     let options = ["--partitions=1", "--restart=never", "--json-lines"];
     // The program starts before the worker has tasks, so it first waits for a message about them.
     let script = "read -r; printf 'two '; sleep 0.1; echo parts";
@@ -25,7 +25,7 @@ fn log_lines_and_relayed_lines_are_each_written_with_a_single_write() {
     let mut buffer = [0; 4096];
     eventually("exec ends", || {
         let status = exec.try_wait().unwrap();
-        while let Ok(length) = reader.recv(&mut buffer) {
+        while let Ok(length) = receiver.recv(&mut buffer) {
             writes.push(String::from_utf8_lossy(&buffer[..length]).into_owned());
         }
         status
