@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 
 use n_and_i_core::partitions::worker::{FailedWork, Impact, Miss, TaskCount};
 use n_and_i_core::partitions::{Phase, View, WorkerView};
-use n_and_i_core::placement::{Failing, Streak, Summary};
+use n_and_i_core::placement::{Streak, Summary};
 
 use super::*;
 
@@ -264,9 +264,9 @@ fn a_partition_counts_as_wholly_failing_only_if_most_of_its_tasks_have_stopped()
 }
 
 #[test]
-fn a_failure_is_published_for_a_minute_and_a_persistent_one_until_its_work_has_recovered() {
+fn only_a_third_failure_in_a_row_is_published_and_only_until_its_work_has_recovered() {
     let half_minute = Duration::from_secs(30);
-    for (failures, published) in [(2, [1, 0, 0]), (Failing::PERSISTENT, [1, 1, 0])] {
+    for (failures, published) in [(2, [0, 0, 0]), (3, [1, 1, 0])] {
         let mut scene = Scene::with_balancing();
         // After runs of half a minute, the work has recovered once it has run for two minutes.
         let mut streak = Streak::default();
