@@ -127,19 +127,21 @@ fn the_last_retry_is_sent_a_sixteenth_of_an_interval_before_the_drain_window() {
 /// If each change abandoned the request in flight, a series of them could let the lease expire.
 #[test]
 fn a_change_waits_for_the_request_in_flight_and_is_sent_right_after_its_answer() {
-    let changes: [fn(&mut Machine, Instant); 4] =
-        [Machine::handle_drain, Machine::handle_leave, Machine::handle_finished, |machine, now| {
-            machine.handle_plan(now, None)
-        }];
-    for change in changes {
+    let drop_plan: fn(&mut Machine, Instant) = |machine, now| machine.handle_plan(now, None);
+    for (change, is_urgent) in [
+        (drop_plan, true),
+        (Machine::handle_drain, true),
+        (Machine::handle_finished, true),
+        // A worker that shuts down tells the registry together with its release.
+        (Machine::handle_leave, false),
+    ] {
         let (mut scene, mut owner) = Scene::with_owner();
         owner.handle_plan(scene.now, Some(PartitionSet::all(2)));
         let request = scene.request(&mut owner);
         change(&mut owner, scene.now);
         assert_eq!(scene.poll_request(&mut owner), None);
         scene.deliver(&mut owner, &request);
-        // A worker that shuts down tells the registry together with its release.
-        if owner.giving().len() < 4 || owner.is_drained() {
+        if is_urgent {
             assert_eq!(scene.await_request(&mut owner).0, Duration::ZERO);
         }
     }
