@@ -105,13 +105,6 @@ async fn a_refused_worker_reports_unanswered_polls_and_then_its_refusal_again() 
     assert_outages_show(6).await;
 }
 
-/// Returns the warnings and errors since the previous call.
-fn take_warnings(log: &Log) -> Vec<String> {
-    let mut lines = log.take_lines();
-    lines.retain(|line| line.starts_with("WARN") || line.starts_with("ERROR"));
-    lines
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_worker_whose_hand_offs_are_denied_warns_and_still_works() {
     let log = Log::default();
@@ -122,7 +115,7 @@ async fn a_worker_whose_hand_offs_are_denied_warns_and_still_works() {
     assert_eq!(worker.status().state, WorkerState::Active);
     let error = RegistrationError::Configuration("NOPERM".into());
     let expected = format!("WARN hand-off failed error={error} group=feeds");
-    assert_eq!(take_warnings(&log), [expected]);
+    assert_eq!(log.take_warnings(), [expected]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -138,7 +131,7 @@ async fn a_lost_announcement_of_a_stop_is_not_reported_as_a_failed_registration(
         leaver.shutdown();
         pass(10.0).await;
         assert_eq!(leaver.status().state, WorkerState::Stopped);
-        assert_eq!(take_warnings(&log), [""; 0]);
+        assert_eq!(log.take_warnings(), [""; 0]);
     }
 }
 

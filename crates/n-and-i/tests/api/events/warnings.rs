@@ -11,16 +11,9 @@ use n_and_i::{
 use n_and_i_test_support::manual::{
     Driver, INTERVAL, Protocol, Time, change, config, partitioned, poll_change, start, start_with,
 };
-use n_and_i_test_support::{Fault, Link, Log, Server};
+use n_and_i_test_support::{Fault, Link, Server};
 
 use super::{LEASED, logging};
-
-/// Returns the warnings and errors since the previous call.
-fn take_warnings(log: &Log) -> Vec<String> {
-    let mut lines = log.take_lines();
-    lines.retain(|line| line.starts_with("WARN") || line.starts_with("ERROR"));
-    lines
-}
 
 /// A link that adds reports to the reply to its next registration.
 #[derive(Clone)]
@@ -67,7 +60,7 @@ fn each_kind_of_warning_from_the_registry_is_logged_once() {
         "WARN fencing tokens are behind by=2.5s group=virtual",
         "WARN server does not prevent two primaries group=virtual",
     ];
-    assert_eq!(take_warnings(&log), expected);
+    assert_eq!(log.take_warnings(), expected);
 }
 
 #[test]
@@ -83,7 +76,7 @@ fn the_same_refusal_is_logged_again_only_after_a_silence_of_ten_minutes_and_four
             let terms = Terms::new(Duration::from_secs(2), Some(7));
             *registry.next.lock().unwrap() = (None, Some(Refused { workers, terms }));
             driver.run(interval);
-            take_warnings(&log)
+            log.take_warnings()
         };
         let expected = [format!(
             "WARN workers refused configured=7 partitions at an interval of 2s group=feeds \
@@ -159,7 +152,7 @@ fn the_legacy_protocol_warns_that_it_shares_by_count_only_if_the_user_asked_for_
         let (log, _logging) = logging();
         let (_time, _registry, mut driver, _peers) = start_with(config, Protocol::Legacy);
         driver.run(LEASED);
-        let warnings = take_warnings(&log);
+        let warnings = log.take_warnings();
         assert_eq!(warnings.len(), usize::from(has_asked), "{warnings:?}");
         let start = "WARN shares by count group=virtual reason=no_view why=";
         assert!(warnings.iter().all(|warning| warning.starts_with(start)), "{warnings:?}");
