@@ -59,7 +59,7 @@ fn a_worker_keeps_its_lease_on_the_partitions_that_a_newcomer_does_not_take() {
 }
 
 #[test]
-fn a_lookup_fails_even_for_a_key_that_the_worker_owns() {
+fn with_the_legacy_protocol_a_lookup_fails_even_for_a_key_that_the_worker_owns() {
     let (_time, _registry, _driver, peers, _lease) = alone();
     let owner = futures_lite::future::block_on(peers.handle().owner_of(&1));
     assert!(matches!(owner, Err(LookupError::NoView { registry: "link" })), "{owner:?}");

@@ -148,7 +148,10 @@ fn the_metrics_of_partitions_limits_and_load_balancing_exist_only_with_them() {
             group.pass(LEASED);
             drop(group);
         });
-        assert!(numbers.names().iter().eq(numbers.described().keys()), "each needs a help text");
+        assert!(
+            numbers.names().iter().eq(numbers.described().keys()),
+            "each metric must have a help text"
+        );
         numbers.names()
     }
     let added = |before: &BTreeSet<String>, after: &BTreeSet<String>| {

@@ -112,9 +112,9 @@ fn a_worker_whose_driver_stalls_issues_permits_only_until_its_lease_ends() {
     group.join();
     group.pass(4 * INTERVAL);
     let remaining = change(&mut group.peers[0]).lease().unwrap().remaining();
-    let instant = std::time::Duration::from_nanos(1);
-    group.time.pass(remaining.saturating_sub(instant), || {});
+    let nanosecond = std::time::Duration::from_nanos(1);
+    group.time.pass(remaining.saturating_sub(nanosecond), || {});
     assert!(gets_permit(&group.peers[0], 0));
-    group.time.pass(instant, || {});
+    group.time.pass(nanosecond, || {});
     assert!(!gets_permit(&group.peers[0], 0));
 }

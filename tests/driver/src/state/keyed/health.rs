@@ -76,7 +76,11 @@ async fn the_storage_is_broken_once_ten_keys_have_failed_by_its_fault_for_ten_se
             assert_eq!(counts, vec![count; if count == 0 { 0 } else { partitions }]);
         }
         pass(70.0).await;
-        assert_eq!(state.handle().status().failing, [], "no call has failed for a minute");
+        assert_eq!(
+            state.handle().status().failing,
+            [],
+            "a minute without failures must end the report"
+        );
     }
 }
 

@@ -310,7 +310,7 @@ fn a_partition_that_expires_while_it_waits_is_never_announced() {
 }
 
 #[test]
-fn a_lost_line_has_the_time_until_the_drain_timeout_the_leases_end_or_the_exit() {
+fn drain_seconds_end_at_the_drain_timeout_the_lease_expiry_or_the_exit_whichever_is_first() {
     for (age, is_stopping, drain_seconds) in
         [(1_000, false, 6.0), (7_000, false, 3.0), (1_000, true, 5.0)]
     {

@@ -189,7 +189,7 @@ fn abandoning_a_key_returns_an_error_to_every_waiting_caller() {
 }
 
 #[test]
-fn the_backoff_grows_until_a_save_succeeds_although_the_loads_in_between_do() {
+fn the_backoff_of_failed_saves_is_reset_by_a_successful_save_but_not_by_a_load() {
     let mut key = Key::loaded();
     for millis in [50, 100, 200, 400, 800, 1000, 1000] {
         key.increment('a');
