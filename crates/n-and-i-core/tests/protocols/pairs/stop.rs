@@ -41,6 +41,7 @@ fn a_stopped_machine_does_nothing() {
     worker.stop(at(3_510));
     worker.take();
     let before = worker.machine.clone();
+    worker.machine.handle_leave(at(3_700));
 
     for now in [at(3_510), at(3_700), at(1_000_000), Instant::from_nanos(u64::MAX)] {
         worker.wake(now);

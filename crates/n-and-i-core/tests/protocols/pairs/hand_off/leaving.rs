@@ -14,6 +14,39 @@ fn a_repeated_shutdown_changes_nothing() {
 }
 
 #[test]
+fn a_worker_that_was_frozen_beyond_its_lease_stops_at_once_without_a_hand_off() {
+    let mut member = Worker::settled();
+    member.input_at(3_700, Machine::handle_leave);
+    assert_eq!(member.take_changes_in_words(), ["Expired"]);
+    let mut draining = leaving_at(2_600, AWAITED);
+    draining.await_request();
+    draining.drained_at(3_700);
+    for worker in [member, draining] {
+        assert_eq!((worker.machine.is_stopped(), worker.machine.left()), (true, None));
+    }
+}
+
+#[test]
+fn a_drain_report_before_the_shutdown_has_revoked_the_tasks_stops_without_a_hand_off() {
+    let mut announcing = Worker::settled();
+    announce_at(&mut announcing, 3_100);
+    for mut worker in [announcing, leaving_at(3_100, NOT_AWAITED)] {
+        assert_eq!(worker.drained_at(3_110), None);
+        assert!(worker.machine.is_stopped());
+        assert_eq!(worker.take_changes_in_words(), ["Stopped"]);
+    }
+}
+
+#[test]
+fn a_draining_worker_reports_no_drain_deadline_once_its_lease_has_expired() {
+    let mut worker = leaving_at(2_600, AWAITED);
+    worker.sleep_until(3_699);
+    assert!(worker.machine.drain_until().is_some());
+    worker.sleep_until(3_700);
+    assert_eq!(worker.machine.drain_until(), None);
+}
+
+#[test]
 fn a_worker_without_peers_does_not_wait_for_a_successor_to_start() {
     let mut worker = Worker::start_at(400);
     worker.register_all([counted(0, 1); 3]);
