@@ -105,3 +105,31 @@ fn before_a_revocation_a_deadline_or_a_drain_window_is_at_most_one_drain_timeout
     assert_eq!(worker.drain_window_deadline(window), now.saturating_add(INTERVAL / 4));
     assert_eq!(worker.deadline(now, &hold), now.saturating_add(INTERVAL / 4));
 }
+
+#[test]
+fn a_drain_that_starts_with_an_old_reading_of_the_clock_keeps_a_promised_deadline() {
+    let mut scene = Scene::default();
+    scene.start(settings().with_drain_timeout(INTERVAL / 4));
+    scene.run(INTERVAL * 4);
+    let (old, hold) = (scene.now, scene.hold(0, 1));
+    let worker = &mut scene.workers[0];
+    let promised = worker.deadline(old.saturating_add(INTERVAL / 8), &hold);
+    // Another job has read its clock earlier, but gets the lock later.
+    _ = worker.deadline(old, &hold);
+    worker.handle_drain(old, true).unwrap();
+    assert_eq!(worker.finish_by(&hold), promised);
+}
+
+#[test]
+fn the_drain_of_other_partitions_does_not_shorten_a_drain_window() {
+    let mut scene = Scene::with(1);
+    let holds = scene.hold_all(0);
+    scene.start(settings());
+    while scene.owned(0).len() == holds.len() {
+        scene.run(INTERVAL / 4);
+    }
+    let kept = scene.workers[0].assignment().unwrap();
+    scene.run(DRAIN_TIMEOUT.saturating_sub(INTERVAL / 2));
+    let window = scene.workers[0].open_drain_window(scene.now, &kept, INTERVAL);
+    assert_eq!(scene.workers[0].drain_window_deadline(window), scene.now.saturating_add(INTERVAL));
+}

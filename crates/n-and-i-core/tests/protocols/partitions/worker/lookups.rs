@@ -6,7 +6,7 @@ mod reader;
 use std::time::Duration;
 
 use n_and_i_core::partitions::worker::{Diagnostic, Miss, Purpose};
-use n_and_i_core::partitions::{PartitionSet, Terms, ViewReply};
+use n_and_i_core::partitions::{PartitionSet, Phase, Terms, ViewReply, WorkerView};
 use n_and_i_lease_table_tests::world::{INTERVAL, terms};
 
 use reader::{Asked, PARTITIONS, Reader, expire, id};
@@ -19,6 +19,55 @@ fn refreshes_are_a_thirty_second_of_an_interval_apart_but_at_most_250_ms() {
         reader.view.free = PartitionSet::new();
         reader.refresh();
         assert_eq!(reader.pause_before_refresh(), Duration::from_millis(pause));
+    }
+}
+
+#[test]
+fn refreshes_are_eager_if_the_first_view_shows_a_change_in_progress() {
+    // Eager refreshes are a millisecond apart for each worker.
+    let (eager, usual) = (Duration::from_millis(30), INTERVAL / 32);
+    // The last worker has no partitions.
+    for (phase, free, pause) in [
+        (Phase::Leaving, 0, usual),
+        (Phase::Leaving, 1, eager),
+        (Phase::Member, 0, eager),
+        (Phase::Standby, 0, eager),
+    ] {
+        let mut reader = Reader::gateway(29);
+        reader.view.workers.push(WorkerView::new(id(29), phase));
+        reader.view.free = reader.view.free.lowest(free);
+        reader.refresh();
+        assert_eq!(reader.pause_before_refresh(), pause, "{phase:?}, {free} free");
+    }
+}
+
+#[test]
+fn a_successful_refresh_restarts_the_count_of_failures() {
+    let mut reader = Reader::gateway(2);
+    for _ in 0..2 {
+        reader.fault = |_| None;
+        reader.refresh();
+        let reports = reader.take_reports();
+        assert!(matches!(reports[..], [Diagnostic::ViewFailed { attempt: 1, .. }]), "{reports:?}");
+        reader.fault = Some;
+        reader.refresh();
+    }
+}
+
+#[test]
+fn a_worker_is_alone_while_all_other_workers_are_leaving() {
+    // The member of the larger group reads only the changes.
+    for workers in [2, 40] {
+        let mut reader = Reader::member(workers);
+        for other in &mut reader.view.workers[1..] {
+            other.phase = Phase::Leaving;
+        }
+        reader.refresh();
+        assert!(reader.worker.is_alone());
+        reader.view.workers[1].phase = Phase::Member;
+        reader.grant(1, PARTITIONS - 1);
+        reader.refresh();
+        assert!(!reader.worker.is_alone());
     }
 }
 
@@ -55,6 +104,9 @@ fn after_data_loss_owners_stay_cached_for_a_lease_unless_the_partition_count_has
     ] {
         let mut reader = Reader::gateway(2);
         reader.refresh();
+        // The lease counts from the latest refresh, even if that has only checked the version.
+        reader.run(INTERVAL / 2);
+        assert_eq!(reader.refresh(), [Asked::Version]);
         reader.run(age);
         reader.change(|view| {
             view.terms = terms(count.into());
@@ -78,6 +130,17 @@ fn the_owners_are_forgotten_once_only_the_guards_of_a_moved_group_are_left() {
     reader.refresh();
     let lookup = reader.worker.cached_owner(reader.now, 0, PARTITIONS.into());
     assert_eq!(lookup.owner, Err(Miss::Unassigned));
+}
+
+/// The owners may still be in the old registry, of which the new one's version says nothing.
+#[test]
+fn a_renewal_does_not_confirm_the_cached_owners_while_the_group_moves_between_registries() {
+    for awaits_old_group in [false, true] {
+        let mut reader = Reader::member(2);
+        reader.awaits_old_group = awaits_old_group;
+        reader.refresh();
+        assert_eq!(reader.run(INTERVAL).contains(&Asked::Version), awaits_old_group);
+    }
 }
 
 /// The version can stay the same if the server's clock has jumped forwards and back.
@@ -127,6 +190,35 @@ fn a_peer_is_unreachable_after_four_intervals_of_failures_without_a_pause_of_ove
             let expected = Vec::from_iter(is_reported.then_some(warning));
             assert_eq!(fail_to_reach(&mut reader, &[1], pauses), expected, "{workers} {pauses:?}");
         }
+    }
+}
+
+#[test]
+fn a_peer_that_answers_again_is_no_longer_unreachable() {
+    let mut reader = Reader::gateway(2);
+    reader.refresh();
+    let peer = reader.peer(1).unwrap();
+    fail_to_reach(&mut reader, &[1], &[INTERVAL; 4]);
+    assert!(reader.worker.record_reachable(&peer));
+    reader.run(Duration::ZERO);
+    assert_eq!(reader.take_reports(), [Diagnostic::PeerNoLongerUnreachable { peer }]);
+}
+
+/// During an outage, nobody evicts a crashed worker, so that worker only seems to renew its lease.
+#[test]
+fn an_outage_of_the_store_restarts_the_time_until_a_peer_is_unreachable() {
+    let faults: [fn(ViewReply) -> Option<ViewReply>; 2] = [|_| None, |_| Some(ViewReply::NoGroup)];
+    for fault in faults {
+        let mut reader = Reader::gateway(2);
+        reader.refresh();
+        fail_to_reach(&mut reader, &[1], &[INTERVAL; 3]);
+        reader.fault = fault;
+        reader.refresh();
+        reader.take_reports();
+        reader.fault = Some;
+        assert_eq!(fail_to_reach(&mut reader, &[1], &[INTERVAL; 3]), []);
+        let warning = Diagnostic::PeerUnreachable { peer: reader.peer(1).unwrap() };
+        assert_eq!(fail_to_reach(&mut reader, &[1], &[INTERVAL]), [warning]);
     }
 }
 

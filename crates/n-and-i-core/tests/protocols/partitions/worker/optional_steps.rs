@@ -23,9 +23,9 @@ impl Scene {
     }
 
     /// Runs a new worker until it reads the view for its first plan. Returns the request's number.
-    fn intercept_planning_read(&mut self) -> u64 {
+    fn intercept_planning_read(&mut self, settings: Settings) -> u64 {
         self.drops_views = true;
-        self.start(settings().with_load_balancing());
+        self.start(settings.with_load_balancing());
         loop {
             self.run(Duration::ZERO);
             match self.dropped_views.pop() {
@@ -69,6 +69,15 @@ fn a_worker_shares_by_count_until_the_caller_runs_the_planning_job_it_took() {
 }
 
 #[test]
+fn a_worker_that_waits_for_its_part_of_the_plan_does_not_report_that_it_gets_no_partition() {
+    let mut scene = Scene::with_balancing();
+    scene.start(settings().with_load_balancing());
+    scene.run(INTERVAL * 8);
+    assert_eq!(scene.owned(1).len(), 2);
+    assert!(!scene.reasons.contains(&Reason::NoPartition), "{:?}", scene.reasons);
+}
+
+#[test]
 fn planning_for_a_large_group_lets_one_imminent_renewal_go_first() {
     let [soon, later] = [50, 51].map(Duration::from_millis);
     for (workers, partitions, until_renewal, must_wait) in [
@@ -79,7 +88,7 @@ fn planning_for_a_large_group_lets_one_imminent_renewal_go_first() {
         (65, 1_025, Duration::ZERO, true),
     ] {
         let mut scene = Scene { takes_planning: true, ..Scene::default() };
-        let number = scene.intercept_planning_read();
+        let number = scene.intercept_planning_read(settings());
         let mut view = scene.view();
         view.terms = terms(partitions);
         view.workers.resize(workers, WorkerView::new(WorkerId::from_u128(7), Phase::Standby));
@@ -113,6 +122,30 @@ fn an_outage_does_not_withdraw_the_report_that_partitions_have_no_room() {
     scene.reports.retain(|(_, report)| matches!(report, Diagnostic::NoRoom { .. }));
     let [(_, report)] = scene.reports.try_into().unwrap();
     assert_eq!(report, Diagnostic::NoRoom { partitions: 1 });
+}
+
+#[test]
+fn a_worker_that_is_drained_or_stopped_withdraws_the_report_that_partitions_have_no_room() {
+    let drain: fn(&mut Worker, Instant) = |worker, now| worker.handle_drain(now, true).unwrap();
+    for leave in [drain, Worker::handle_stop] {
+        let mut scene = Scene::default();
+        let limit = NonZeroU32::new(3).unwrap();
+        scene.start(settings().with_load_balancing().with_max_partitions(limit));
+        scene.run(INTERVAL * 6);
+        scene.reports.clear();
+        leave(&mut scene.workers[0], scene.now);
+        scene.run(Duration::ZERO);
+        assert!(scene.reports.contains(&(scene.now, Diagnostic::NoRoom { partitions: 0 })));
+    }
+}
+
+#[test]
+fn a_failed_request_for_the_plan_is_not_reported_as_a_failure_to_publish_the_address() {
+    let mut scene = Scene::default();
+    let number = scene.intercept_planning_read(settings().with_address("a:80").unwrap());
+    scene.workers[0].handle_view_failure(scene.now, number);
+    scene.run(Duration::ZERO);
+    assert_eq!(scene.view_failures(), [(scene.now, Purpose::Placement, 1)]);
 }
 
 #[test]
@@ -216,6 +249,12 @@ fn task_counts_serve_as_the_load_until_record_load_is_called() {
     let load = scene.workers[0].placer().load();
     assert!((27.0..33.0).contains(&load), "{load}");
 
+    scene.workers[0].record_task_count(1, None);
+    scene.workers[0].record_task_count(2, Some(TaskCount::Known(10)));
+    scene.run(INTERVAL * 400);
+    let load = scene.workers[0].placer().load();
+    assert!((9.0..11.0).contains(&load), "{load}");
+
     scene.workers[0].record_load(1, 1.0);
     scene.run(INTERVAL * 40);
     assert!(scene.workers[0].placer().load() < 1.0);
@@ -253,6 +292,9 @@ fn a_partition_counts_as_wholly_failing_only_if_most_of_its_tasks_have_stopped()
         for task in &mut work {
             task.impact = impact;
         }
+        // The order does not matter, and a partition that the worker does not own is ignored.
+        work.reverse();
+        work.insert(1, FailedWork::new(PARTITIONS, work[0].streak, "not owned".to_owned()));
         scene.workers[0].record_task_count(1, Some(TaskCount::Known(4)));
         scene.workers[0].set_failed_work(work);
         scene.run(INTERVAL * 8);
@@ -280,5 +322,30 @@ fn only_a_third_failure_in_a_row_is_published_and_only_until_its_work_has_recove
             scene.run(half_minute * 3 / 2);
             assert_eq!(Summary::of(&scene.view()).failing.len(), expected, "{failures} failures");
         }
+    }
+}
+
+#[test]
+fn recorded_failures_are_published_until_a_job_succeeds_or_runs_long_or_the_partition_is_lost() {
+    let succeed: fn(&mut Scene) = |scene| scene.workers[0].record_success(1);
+    let run_long: fn(&mut Scene) = |scene| drop(scene.hold(0, 1));
+    let lose_and_regain: fn(&mut Scene) = |scene| {
+        scene.drain(0);
+        scene.run(INTERVAL * 8);
+        scene.workers[0].handle_resume(scene.now);
+    };
+    for (case, end) in [succeed, run_long, lose_and_regain].into_iter().enumerate() {
+        let mut scene = Scene::with(1);
+        for error in ["first", "second", "third"] {
+            scene.workers[0].record_failure(scene.now, 1, error);
+        }
+        scene.run(Streak::RECOVERY * 2);
+        let [(_, failing)] = Summary::of(&scene.view()).failing.try_into().unwrap();
+        assert_eq!((failing.partition, failing.count, failing.error.as_str()), (1, 3, "third"));
+
+        end(&mut scene);
+        scene.run(Streak::RECOVERY * 2);
+        assert_eq!(scene.owned(0).len(), PARTITIONS.into());
+        assert_eq!(Summary::of(&scene.view()).failing, [], "case {case}");
     }
 }

@@ -121,15 +121,17 @@ fn a_shared_address_is_reported_once_a_restart_can_no_longer_explain_it() {
 }
 
 #[test]
-fn a_member_publishes_its_address_again_if_the_changes_show_another() {
-    let mut reader = Reader::member(WORKERS);
-    reader.run(INTERVAL * 4);
-    reader.refresh();
-    reader.run(INTERVAL);
-    assert_eq!(reader.notes, 1);
-    reader.change(|view| view.workers[0].note = Some(address_of(99)));
-    assert_eq!(reader.run(INTERVAL), [Version, Changes]);
-    assert_eq!(reader.notes, 2);
+fn a_member_publishes_its_address_again_if_the_view_or_the_changes_show_another() {
+    for (workers, read) in [(32, Whole), (33, Changes)] {
+        let mut reader = Reader::member(workers);
+        reader.run(INTERVAL * 4);
+        reader.refresh();
+        reader.run(INTERVAL);
+        assert_eq!(reader.notes, 1);
+        reader.change(|view| view.workers[0].note = Some(address_of(99)));
+        assert_eq!(reader.run(INTERVAL), [Version, read]);
+        assert_eq!(reader.notes, 2);
+    }
 }
 
 #[test]
@@ -160,13 +162,23 @@ fn during_a_change_refreshes_are_a_millisecond_apart_for_each_worker() {
 
 #[test]
 fn after_a_refresh_a_reader_pauses_for_four_round_trips_but_at_most_an_interval() {
-    for (latency, pause) in [(INTERVAL / 10, INTERVAL * 4 / 10), (INTERVAL / 3, INTERVAL)] {
-        let mut reader = Reader::gateway(WORKERS);
+    for (workers, latency, read, pause) in [
+        (33, INTERVAL / 10, Changes, INTERVAL * 4 / 10),
+        (33, INTERVAL / 10, Whole, INTERVAL * 4 / 10),
+        (33, INTERVAL / 3, Changes, INTERVAL),
+        // A small group makes only the usual pause.
+        (32, INTERVAL / 10, Whole, INTERVAL / 32),
+    ] {
+        let mut reader = Reader::gateway(workers);
         reader.latency = latency;
+        if read == Whole {
+            reader.view.token = None;
+        }
         reader.refresh();
-        reader.grant(1, FREE);
-        assert_eq!(reader.refresh(), [Version, Changes]);
-        assert_eq!(reader.pause_before_refresh(), pause);
+        reader.change(|_| {});
+        assert_eq!(reader.refresh(), [Version, read]);
+        reader.run(pause / 2);
+        assert_eq!(reader.pause_before_refresh(), pause / 2, "{workers} {latency:?} {read:?}");
     }
 }
 

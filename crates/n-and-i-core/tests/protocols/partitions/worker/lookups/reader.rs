@@ -35,6 +35,8 @@ pub(super) struct Reader {
     pub(super) read_time: Duration,
     /// Replaces the store's reply to a lookup's request. With `None`, the request times out.
     pub(super) fault: fn(ViewReply) -> Option<ViewReply>,
+    /// Whether renewals look like those of a worker whose guard waits for the old registry's group.
+    pub(super) awaits_old_group: bool,
     /// The requests of lookups, each with the time when it was sent.
     pub(super) requests: Vec<(Instant, Asked)>,
     /// Every diagnostic, except those of the lease and of placement.
@@ -90,6 +92,7 @@ impl Reader {
             latency: Duration::ZERO,
             read_time: Duration::ZERO,
             fault: Some,
+            awaits_old_group: false,
             requests: Vec::new(),
             reports: Vec::new(),
             notes: 0,
@@ -170,6 +173,9 @@ impl Reader {
                     let mut answer = self.store.answer(self.worker.terms(), &request, at, Some(1));
                     if let Answer::Renewed(renewed) = &mut answer {
                         renewed.version = Some(self.view.version);
+                        if self.awaits_old_group {
+                            (renewed.revision, renewed.has) = (0, None);
+                        }
                     }
                     self.worker.handle_dated_answer(self.now, request.number, answer);
                 }
