@@ -55,7 +55,7 @@ async fn a_worker_that_has_never_reached_its_registry_is_disconnected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_whose_driver_stands_still_is_disconnected_without_an_error() {
+async fn a_worker_whose_driver_stalls_is_disconnected_without_an_error() {
     let (peers, mut driver) = discover(Server::new().link(), pairs("feeds"));
     tokio::time::timeout(Duration::from_secs(30), &mut driver).await.unwrap_err();
     pass(10.0).await;
@@ -73,6 +73,7 @@ async fn a_spare_worker_is_disconnected_when_a_lease_from_its_last_renewal_would
     pass(30.0).await;
     link.cut();
     let age = spare.handle().status().since_renewal.unwrap();
+    // A lease lasts 1.75 intervals, which is 8.75 seconds.
     pass(8.74 - age.as_secs_f64()).await;
     assert_eq!(spare.handle().status().state, WorkerState::Idle);
     pass(0.02).await;
