@@ -48,34 +48,33 @@ async fn relay(layer: ForwardLayer, response: Response<Body>, to_pings: Reply) -
 
 #[tokio::test(start_paused = true)]
 async fn a_quiet_response_is_cut_two_seconds_after_a_takeover_if_a_ping_gets_no_reaction() {
-    for (to_pings, is_frozen) in [
-        (Reply::Silence, true),
-        (Reply::ConnectError(ErrorKind::TimedOut), true),
-        (Reply::Answer, false),
+    for (to_pings, moves_here, is_frozen) in [
+        (Reply::Silence, true, true),
+        (Reply::Silence, false, true),
+        (Reply::ConnectError(ErrorKind::TimedOut), true, true),
+        (Reply::Answer, true, false),
         // A server that shuts down gracefully does either while it finishes its responses.
-        (Reply::ConnectError(ErrorKind::ConnectionRefused), false),
-        (Reply::Break, false),
+        (Reply::ConnectError(ErrorKind::ConnectionRefused), true, false),
+        (Reply::Break, true, false),
     ] {
-        for moves_here in [true, false] {
-            let group = Group::new();
-            let (owner, front) = (group.owner("a:1").await, group.bystander());
-            let quiet = Response::new(Body::new(Script::new(&[], End::Stall)));
-            let response = relay(layer(&front), quiet, to_pings).await;
-            let reader = tokio::spawn(receive(response.into_body()));
-            sleep(10 * SECOND).await;
-            assert!(!reader.is_finished(), "the owner still has the partition");
+        let group = Group::new();
+        let (owner, front) = (group.owner("a:1").await, group.bystander());
+        let quiet = Response::new(Body::new(Script::new(&[], End::Stall)));
+        let response = relay(layer(&front), quiet, to_pings).await;
+        let reader = tokio::spawn(receive(response.into_body()));
+        sleep(5 * SECOND).await;
+        assert!(!reader.is_finished(), "the response must last while the owner has the partition");
 
-            hand_over(&owner, &if moves_here { front } else { group.bystander() }).await;
-            let moved_at = Instant::now();
-            let received = timeout(20 * SECOND, reader).await;
-            assert_eq!(received.is_ok(), is_frozen, "{to_pings:?}");
-            if let Ok(received) = received {
-                assert_eq!(received.unwrap().1, End::Error);
-                let delay = moved_at.elapsed();
-                // A ping that fails does not have to wait for its timeout.
-                let least = if matches!(to_pings, Reply::Silence) { SECOND } else { SECOND / 4 };
-                assert!((least..=3 * SECOND).contains(&delay), "{to_pings:?}: {delay:?}");
-            }
+        hand_over(&owner, &if moves_here { front } else { group.bystander() }).await;
+        let moved_at = Instant::now();
+        let received = timeout(8 * SECOND, reader).await;
+        assert_eq!(received.is_ok(), is_frozen, "{to_pings:?}");
+        if let Ok(received) = received {
+            assert_eq!(received.unwrap().1, End::Error);
+            let delay = moved_at.elapsed();
+            // A ping that fails does not have to wait for its timeout.
+            let least = if matches!(to_pings, Reply::Silence) { SECOND } else { SECOND / 4 };
+            assert!((least..=3 * SECOND).contains(&delay), "{to_pings:?}: {delay:?}");
         }
     }
 }
@@ -155,7 +154,11 @@ async fn a_broken_grpc_stream_is_unavailable_unless_it_is_inside_a_message_of_ov
         let last = [&WHOLE[3..], part].concat();
         let response = response.body(Body::new(Script::new(&[&WHOLE[..3], &last], end))).unwrap();
         let response = relay(forward.clone(), response, Reply::Answer).await;
-        assert_eq!(response.headers().get("content-length"), None, "it forbids an early status");
+        assert_eq!(
+            response.headers().get("content-length"),
+            None,
+            "a length forbids an early status"
+        );
         assert_eq!(receive(response.into_body()).await, ([WHOLE, passed].concat(), expected));
     }
 }

@@ -19,7 +19,7 @@ use tower::{BoxError, Layer, ServiceExt, service_fn};
 use crate::bodies::{End, Script, receive};
 use crate::decisions::{ask, delivering};
 use crate::group::{Group, key_of, layer, status_and_text};
-use crate::replies::{Reply, replying, replying_in_turn};
+use crate::replies::{Reply, replying, replying_after};
 use crate::servers::never_local;
 use crate::telemetry::reports::Reports;
 use crate::transport::{Ending, http2, send, sized};
@@ -53,10 +53,12 @@ const GRPC: (&str, &str) = ("content-type", "application/grpc");
 async fn each_error_has_its_documented_status_grpc_code_and_outcome() {
     let reports = Reports::default();
     let _capturing = reports.capture();
-    let group = Group::new();
-    let _owner = group.owner("a:1").await;
-    let (forward, stopped) = (layer(&group.bystander()), group.bystander());
+    let stopped = Group::new().bystander();
     stopped.handle().stop();
+    // A stopped worker still looks up owners for a while.
+    stopped.handle().after_stop(60 * SECOND).await;
+    let (_owner, forward) = Group::with_owner("a:1").await;
+    let forward = forward.with_timeout(2 * SECOND);
     let pairs = TestRegistry::new().discover(Config::new("pairs", SECOND).unwrap()).unwrap();
     let negative = ForwardLayer::new(Group::new().join_with_partitions("a:1", 4), |_| Some(-1));
     let (refused, broken) = (reading_first(&forward, refusal), reading_first(&forward, || None));
@@ -96,7 +98,7 @@ async fn each_error_has_its_documented_status_grpc_code_and_outcome() {
         ("BadAddress", bad_address, whole, (500, "14", "not-executed")),
     ] {
         let plain = call(&layer, &[], body()).await;
-        let grpc = call(&layer, &[GRPC, ("grpc-timeout", "40S")], body()).await;
+        let grpc = call(&layer, &[GRPC, ("grpc-timeout", "3S")], body()).await;
         for response in [&plain, &grpc] {
             let error = response.extensions().get::<ForwardError>().unwrap();
             assert!(format!("{error:?}").starts_with(variant), "{error:?} must be {variant}");
@@ -114,17 +116,20 @@ async fn each_error_has_its_documented_status_grpc_code_and_outcome() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_request_that_no_owner_took_says_why() {
+async fn every_request_that_no_owner_took_says_why_the_last_attempt_failed() {
     let (_owner, forward) = Group::with_owner("a:1").await;
     let forward = forward.with_timeout(2 * SECOND);
     let unreachable: fn(&Miss) -> bool = |miss| matches!(miss, Miss::Unreachable(_));
     let unprocessed: fn(&Miss) -> bool = |miss| matches!(miss, Miss::Unprocessed(_));
+    let other_worker: fn(&Miss) -> bool = |miss| matches!(miss, Miss::OtherWorker);
+    let no_connection = Reply::ConnectError(ErrorKind::TimedOut);
     for (reply, is_expected) in [
-        (Reply::ConnectError(ErrorKind::TimedOut), unreachable),
+        (no_connection, unreachable),
+        (Reply::OtherWorker, other_worker),
         (Reply::Http2Error(Ending::Reset(Reason::REFUSED_STREAM)), unprocessed),
     ] {
         // Most requests for an unreachable owner only wait for the attempts of others.
-        let layer = replying(&forward, reply);
+        let layer = replying_after(&forward, no_connection, reply);
         let requests = (0..20).map(async |number| {
             sleep(number * SECOND / 100).await;
             call(&layer, &[], Script::new(&[], End::Complete)).await
@@ -150,7 +155,7 @@ async fn a_custom_clients_goaway_before_it_reads_the_body_repeats_only_a_safe_em
         (Reason::REFUSED_STREAM, Method::POST, 0, 502),
     ] {
         let go_away = Reply::Http2Error(Ending::GoAway { last_stream: 0, reason });
-        let layer = replying_in_turn(&forward, &[go_away, Reply::Answer]);
+        let layer = replying_after(&forward, go_away, Reply::Answer);
         let response = send(&layer, http2(method.clone(), "/key", sized(length))).await;
         assert_eq!(response.status(), status, "{method} of {length} bytes");
     }

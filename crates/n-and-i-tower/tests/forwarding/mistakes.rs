@@ -11,7 +11,7 @@ use axum::routing::post;
 use http::{Request, StatusCode};
 use n_and_i::{Config, KeyedState, MemoryStorage, Shards};
 use n_and_i_tokio::TestRegistry;
-use n_and_i_tower::{Body, ForwardLayer};
+use n_and_i_tower::{Body, ForwardError, ForwardLayer, Miss};
 use tokio::time::{Instant, sleep};
 use tower::{ServiceExt, service_fn};
 
@@ -144,7 +144,7 @@ async fn an_owner_that_has_served_before_is_not_blamed_for_a_missing_call_to_ser
     let peers = Group::new().discover("a:1", 1);
     let worker = peers.handle();
     let state: Counters = KeyedState::new(peers.handle(), MemoryStorage::new());
-    let owner = ForwardLayer::for_state(state.clone(), |_| Some(7));
+    let owner = ForwardLayer::for_state(state.clone(), |_| Some(7)).with_timeout(TIMEOUT / 3);
     let slow_from = Instant::now() + SETTLING;
     tokio::spawn(peers.run_each(async move |partition| {
         partition.pause(if Instant::now() < slow_from { Duration::ZERO } else { NEVER }).await;
@@ -155,8 +155,9 @@ async fn an_owner_that_has_served_before_is_not_blamed_for_a_missing_call_to_ser
     sleep(SETTLING).await;
     worker.resume();
     until_owner_of_first_partition(&worker).await;
-    let (status, text) = ask(&owner, "/").await;
-    assert!(status == 503 && text.contains("still loading"), "{text}");
+    let response = send(&owner, Request::default()).await;
+    let error = response.extensions().get();
+    assert!(matches!(error, Some(ForwardError::NoOwner { last: Miss::Loading, .. })), "{error:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::Router;
+use axum::routing::get;
 use futures_util::future::join_all;
 use http::{Method, Response, Version};
 use n_and_i_test_support::eventually_async;
@@ -24,7 +25,10 @@ const SECOND: Duration = Duration::from_secs(1);
 #[tokio::test(start_paused = true)]
 async fn a_connection_is_closed_after_it_has_been_idle_for_90_seconds() {
     let (listener, address) = listen().await;
-    let (_owner, forward) = Group::with_owner(&address).await;
+    let group = Group::new();
+    let (_owner, front) = (group.owner(&address).await, group.bystander());
+    // Each version has its own layer, so that one connection cannot keep the other one open.
+    let layers = [(Version::HTTP_11, layer(&front)), (Version::HTTP_2, layer(&front))];
     let clock = PacedClock::start();
     // The server accepts only one connection for each version.
     let server = tokio::spawn(async move {
@@ -36,10 +40,10 @@ async fn a_connection_is_closed_after_it_has_been_idle_for_90_seconds() {
         join_all([serve_one(), serve_one()]).await
     });
     let use_both = async || {
-        for version in [Version::HTTP_11, Version::HTTP_2] {
+        for (version, forward) in &layers {
             let mut request = http2(Method::GET, "/", Body::default());
-            *request.version_mut() = version;
-            assert_eq!(send(&forward, request).await.status(), 200);
+            *request.version_mut() = *version;
+            assert_eq!(send(forward, request).await.status(), 200);
         }
     };
 
@@ -149,6 +153,35 @@ async fn an_upload_avoids_the_only_connection_if_unread_uploads_can_fill_its_win
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_open_upload_is_not_blocked_by_later_unread_uploads_of_known_length() {
+    let (listener, address) = listen().await;
+    let (_owner, forward) = Group::with_owner(&address).await;
+    let _clock = PacedClock::start();
+    serve(listener, streams());
+    let mut call = Call::open(&forward, "/").await;
+    // Together, they fill the 1 MiB window of hyper's server.
+    let hold = async || send(&forward, http2(Method::PUT, "/hold", sized(1 << 19))).await;
+    let _held = (hold().await, hold().await);
+    sleep(SECOND / 10).await;
+    call.echo(100_000).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_unread_upload_blocks_no_other_even_if_more_than_32_are_open() {
+    let (listener, address) = listen().await;
+    let (_owner, forward) = Group::with_owner(&address).await;
+    let _clock = PacedClock::start();
+    serve(listener, streams());
+    // The unread upload reuses a connection that was opened for a request without a body.
+    send(&forward, http2(Method::GET, "/", Body::default())).await;
+    let mut unread = Call::open(&forward, "/hold").await;
+    let mut calls = join_all((0..33).map(|_| Call::open(&forward, "/"))).await;
+    unread.upload.send_data(vec![7; 2 << 20].into()).await.unwrap();
+    sleep(SECOND / 10).await;
+    join_all(calls.iter_mut().map(|call| call.echo(3))).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn no_task_outlives_an_http1_connection_that_the_owner_closes_after_its_response() {
     let (listener, address) = listen().await;
     let (_owner, forward) = Group::with_owner(&address).await;
@@ -207,8 +240,7 @@ async fn a_connect_that_hangs_is_given_up_after_one_second() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sixteen_new_streams_are_cancelled_at_once_and_further_ones_when_they_are_two_seconds_old()
-{
+async fn sixteen_new_streams_are_cancelled_at_once_and_further_ones_after_two_seconds() {
     let (listener, address) = listen().await;
     let (_owner, forward) = Group::with_owner(&address).await;
     let _clock = PacedClock::with_speedup(2);
@@ -219,7 +251,9 @@ async fn sixteen_new_streams_are_cancelled_at_once_and_further_ones_when_they_ar
         let _running = Arc::downgrade(&shared_handlers);
         pending::<()>().await;
     };
-    serve(listener, Router::new().fallback(hang));
+    serve(listener, Router::new().route("/quick", get("ok")).fallback(hang));
+    // Answered requests do not count.
+    send(&forward, http2(Method::GET, "/quick", Body::default())).await;
 
     let requests = (0..20).map(|_| send(&forward, http2(Method::GET, "/", Body::default())));
     timeout(SECOND, join_all(requests)).await.unwrap_err();

@@ -1,6 +1,5 @@
 //! What a scripted client can make of a request, with real clients' errors but without a socket.
 
-use std::collections::VecDeque;
 use std::future::{pending, ready};
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex};
@@ -22,6 +21,8 @@ pub(crate) enum Reply {
     AnswerUntil(Instant),
     Silence,
     Break,
+    /// The refusal of a process that has taken over the owner's address.
+    OtherWorker,
     ConnectError(ErrorKind),
     Http2Error(Ending),
 }
@@ -33,6 +34,10 @@ impl Reply {
             Self::AnswerUntil(end) if Instant::now() < end => Ok(Response::default()),
             Self::AnswerUntil(_) | Self::Silence => pending().await,
             Self::Break => Err(io::Error::from(ErrorKind::ConnectionReset).into()),
+            Self::OtherWorker => {
+                let refusal = Response::builder().status(421);
+                Ok(refusal.header("n-and-i-forwarded", "other-worker").body(Body::default())?)
+            }
             Self::ConnectError(kind) => {
                 let fail = move |_| ready(Err::<TokioIo<TcpStream>, _>(io::Error::from(kind)));
                 let client =
@@ -56,9 +61,9 @@ pub(crate) fn replying(layer: &ForwardLayer, reply: Reply) -> ForwardLayer {
     layer.clone().with_client(service_fn(move |_| reply.perform()))
 }
 
-/// Like [`replying`], with one reply for each attempt.
-pub(crate) fn replying_in_turn(layer: &ForwardLayer, replies: &[Reply]) -> ForwardLayer {
-    let replies = Arc::new(Mutex::new(VecDeque::from(replies.to_vec())));
-    let next = move |_| replies.lock().unwrap().pop_front().expect("too many attempts").perform();
+/// Like [`replying`], but the client gives `first` to the very first request.
+pub(crate) fn replying_after(layer: &ForwardLayer, first: Reply, reply: Reply) -> ForwardLayer {
+    let first = Arc::new(Mutex::new(Some(first)));
+    let next = move |_| first.lock().unwrap().take().unwrap_or(reply).perform();
     layer.clone().with_client(service_fn(next))
 }

@@ -26,6 +26,7 @@ fn mirror() -> Router {
         if request.uri().path() == "/closed" {
             return (StatusCode::FORBIDDEN, "closed").into_response();
         }
+        let target = request.uri().to_string();
         let upgrade = hyper::upgrade::on(&mut request);
         tokio::spawn(async move {
             let mut tunnel = TokioIo::new(upgrade.await.unwrap());
@@ -37,12 +38,14 @@ fn mirror() -> Router {
             tunnel.write_all(&data).await.unwrap();
             tunnel.shutdown().await.unwrap();
         });
-        StatusCode::OK.into_response()
+        [("target", target)].into_response()
     })
 }
 
 async fn assert_mirrored(mut tunnel: impl AsyncRead + AsyncWrite + Unpin) {
-    let data: Vec<u8> = (0..251).cycle().take(2_000_000).collect();
+    let mut data: Vec<u8> = (0..251).cycle().take(1_000_000).collect();
+    // These bytes look like the HTTP/2 setting that the client rewrites in a server's first frame.
+    data.extend([0, 4, 4, 4, 4].repeat(200_000));
     let mut mirrored = Vec::new();
     let exchange = async {
         tunnel.write_all(&data).await.unwrap();
@@ -65,18 +68,36 @@ async fn a_tunnel_carries_megabytes_and_stays_open_after_one_direction_has_ended
     let open = async |path| TokioIo::new(hyper::upgrade::on(connect(path).await).await.unwrap());
     let (mut unread, mirrored) = (open("/unread").await, open("/").await);
     // A tunnel that nobody reads must not block the other one.
-    tokio::spawn(async move { unread.write_all(&vec![7; 10_000_000]).await });
+    let writer = tokio::spawn(async move {
+        for _ in 0..256 {
+            unread.write_all(&[7; 1 << 14]).await.unwrap();
+        }
+    });
     sleep(Duration::from_millis(200)).await;
     assert_mirrored(mirrored).await;
+    assert!(!writer.is_finished(), "the owner's backpressure must reach the caller");
     let refusal = status_and_text(connect("/closed").await).await;
     assert_eq!(refusal, (StatusCode::FORBIDDEN, "closed".to_owned()));
+}
 
-    let mut stream = TcpStream::connect(&address).await.unwrap();
-    stream.write_all(b"CONNECT example.test:1 HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
-    let mut head = Vec::new();
-    while !head.ends_with(b"\r\n\r\n") {
-        head.push(stream.read_u8().await.unwrap());
-    }
-    assert!(head.starts_with(b"HTTP/1.1 200"), "{}", head.escape_ascii());
-    assert_mirrored(stream).await;
+#[tokio::test(start_paused = true)]
+async fn an_http1_tunnel_keeps_its_target_and_may_have_98_headers() {
+    let address = in_front_of(mirror()).await;
+    let _clock = PacedClock::start();
+    let connect = async |headers| {
+        let mut stream = TcpStream::connect(&address).await.unwrap();
+        let request =
+            format!("CONNECT example.test:1 HTTP/1.1\r\n{}\r\n", "a: b\r\n".repeat(headers));
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            head.push(stream.read_u8().await.unwrap().into());
+        }
+        (head, stream)
+    };
+    let (head, tunnel) = connect(98).await;
+    assert!(head.contains("target: example.test:1\r\n"), "{head}");
+    assert_mirrored(tunnel).await;
+    let (head, _) = connect(99).await;
+    assert!(head.starts_with("HTTP/1.1 431"), "{head}");
 }

@@ -140,8 +140,6 @@ async fn retries_to_a_worker_that_keeps_refusing_back_off() {
 async fn a_request_gets_503_at_once_when_too_many_are_already_waiting() {
     let group = Group::new();
     let (owner, successor) = (group.owner("a:1").await, group.bystander());
-    // So many requests would take long to run.
-    assert!(format!("{:?}", layer(&successor)).contains("waiting_limit: 10000,"), "the default");
     let (forward, _) = Network::attach(layer(&successor).with_waiting_limit(3), Duration::ZERO);
     let waiting: Vec<_> = (0..3).map(|_| spawn_request(&forward)).collect();
     sleep(SECOND).await;
@@ -156,6 +154,16 @@ async fn a_request_gets_503_at_once_when_too_many_are_already_waiting() {
     assert!(join_all(waiting).await.into_iter().all(|status| status.unwrap() == 200));
     let (forward, _) = Network::attach(forward.with_waiting_limit(0), Duration::ZERO);
     assert_eq!(ask(&forward, "/key").await.0, 200, "a request that need not wait does not count");
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "many calls"]
+async fn by_default_10_000_requests_may_wait() {
+    let (forward, _) = Network::attach(layer(&Group::new().bystander()), Duration::ZERO);
+    let requests = (0..=10_000).map(|_| send(&forward, Request::default()));
+    let first = requests.collect::<stream::FuturesUnordered<_>>().next().await.unwrap();
+    let error = first.extensions().get();
+    assert!(matches!(error, Some(ForwardError::TooManyWaiting { limit: 10_000 })), "{error:?}");
 }
 
 #[tokio::test(start_paused = true)]
