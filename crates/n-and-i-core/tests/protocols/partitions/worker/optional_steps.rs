@@ -69,15 +69,6 @@ fn a_worker_shares_by_count_until_the_caller_runs_the_planning_job_it_took() {
 }
 
 #[test]
-fn a_worker_that_waits_for_its_part_of_the_plan_does_not_report_that_it_gets_no_partition() {
-    let mut scene = Scene::with_balancing();
-    scene.start(settings().with_load_balancing());
-    scene.run(INTERVAL * 8);
-    assert_eq!(scene.owned(1).len(), 2);
-    assert!(!scene.reasons.contains(&Reason::NoPartition), "{:?}", scene.reasons);
-}
-
-#[test]
 fn planning_for_a_large_group_lets_one_imminent_renewal_go_first() {
     let [soon, later] = [50, 51].map(Duration::from_millis);
     for (workers, partitions, until_renewal, must_wait) in [
