@@ -73,7 +73,7 @@ async fn a_spare_worker_is_disconnected_when_a_lease_from_its_last_renewal_would
     pass(30.0).await;
     link.cut();
     let age = spare.handle().status().since_renewal.unwrap();
-    // A lease lasts 1.75 intervals, which is 8.75 seconds.
+    // A renewal keeps a lease live for 7/4 of an interval, which is 8.75 seconds.
     pass(8.74 - age.as_secs_f64()).await;
     assert_eq!(spare.handle().status().state, WorkerState::Idle);
     pass(0.02).await;
