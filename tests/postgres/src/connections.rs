@@ -3,6 +3,8 @@
 mod abandoned;
 mod replacement;
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use n_and_i::partitions::{Answer, Request, Says, ViewRequest};
@@ -19,6 +21,9 @@ use super::events::assert_documented;
 use super::owner::group;
 use super::upgrade::RELEASED_SCHEMA;
 use super::{Database, ask, comes_true, execute, pool};
+
+/// A wait that ends before the registry's general timeout of 10 seconds.
+const BEFORE_GENERAL_TIMEOUT: Duration = Duration::from_secs(9);
 
 pub(crate) fn url(proxy: &FaultProxy, database: &str) -> String {
     format!("postgres://postgres@127.0.0.1:{}/{database}?sslmode=disable", proxy.port())
@@ -76,6 +81,14 @@ impl Client {
         }
         Ok(())
     }
+
+    /// Renews while another group sends a request, so that the registry opens a second connection.
+    async fn renew_on_two_connections(&mut self) {
+        let (registry, other) = (self.registry.clone(), group("", "other"));
+        let (joined, renewed) =
+            tokio::join!(registry.lease(&other, self.request.clone()), self.renew());
+        joined.and(renewed).unwrap();
+    }
 }
 
 #[tokio::test]
@@ -103,6 +116,24 @@ async fn one_request_timeout_is_enough_to_recover_when_all_connections_hang() {
     proxy.silence();
     timeout(Duration::from_millis(50), client.renew()).await.unwrap_err();
     client.renew().await.unwrap();
+}
+
+#[tokio::test]
+async fn no_request_fails_when_the_server_has_closed_several_idle_connections() {
+    let database = Database::new();
+    let mut client = Client::connect(&database.pool(2)).await;
+    client.renew_on_two_connections().await;
+    database.end_sessions().await;
+    client.renew().await.unwrap();
+}
+
+#[tokio::test]
+async fn with_a_short_interval_a_request_that_cannot_connect_fails_before_the_general_timeout() {
+    let (database, proxy, pool) = proxied_pool_of(1);
+    let mut client = Client::with_interval(&pool, Duration::from_secs(3)).await;
+    proxy.silence_new(true);
+    database.end_sessions().await;
+    timeout(BEFORE_GENERAL_TIMEOUT, client.renew()).await.unwrap().unwrap_err();
 }
 
 #[tokio::test]
@@ -135,38 +166,39 @@ async fn a_reconnect_uses_rotated_credentials_and_after_connect() {
 }
 
 #[tokio::test]
-async fn the_max_lifetime_of_the_pool_applies() {
-    let (database, proxy, _) = proxied_pool_of(1);
+async fn one_new_connection_replaces_one_that_has_reached_the_max_lifetime_of_the_pool() {
+    let database = Database::new();
     let lifetime = Duration::from_millis(50);
-    let pool =
-        PgPoolOptions::new().max_lifetime(lifetime).connect_lazy(&url(&proxy, database.name()));
-    let mut client = Client::connect(&pool.unwrap()).await;
+    let logins = Arc::new(AtomicU32::new(0));
+    let counter = logins.clone();
+    let options = PgPoolOptions::new().max_lifetime(lifetime).after_connect(move |_, _| {
+        counter.fetch_add(1, SeqCst);
+        Box::pin(async { Ok(()) })
+    });
+    let mut client = Client::connect(&options.connect_lazy(&database.url()).unwrap()).await;
     let registry = client.registry.clone();
     registry.groups("").await.unwrap();
     for request in ["renewal", "view", "list"] {
-        let before = proxy.connections();
+        logins.store(0, SeqCst);
         sleep(lifetime).await;
         match request {
             "renewal" => client.renew().await.unwrap(),
             "view" => drop(registry.view(&group("", "own"), ViewRequest::Version).await.unwrap()),
             _ => drop(registry.groups("").await.unwrap()),
         }
-        assert!(proxy.connections() > before, "{request}");
+        assert_eq!(logins.load(SeqCst), 1, "{request}");
     }
 }
 
 #[tokio::test]
 #[ignore = "long run in real time"]
-async fn spare_connections_and_that_for_views_are_closed_after_a_minute_without_use() {
+async fn spare_and_view_connections_are_closed_after_a_minute_without_use() {
     let database = Database::new();
     let admin = database.pool(1);
     let mut client = Client::connect(&database.pool(2)).await;
-    let (registry, started) = (client.registry.clone(), Instant::now());
-    let other = group("", "other");
-    let (joined, renewed) =
-        tokio::join!(registry.lease(&other, client.request.clone()), client.renew());
-    joined.and(renewed).unwrap();
-    registry.groups("").await.unwrap();
+    let started = Instant::now();
+    client.renew_on_two_connections().await;
+    client.registry.groups("").await.unwrap();
     let renewals = async {
         while started.elapsed() < Duration::from_secs(90) {
             sleep(Duration::from_secs(1)).await;
@@ -206,8 +238,7 @@ async fn a_slow_upgrade_after_a_restore_does_not_hold_up_the_answer() {
             AS 'BEGIN PERFORM pg_sleep(60); END';
         CREATE EVENT TRIGGER stall ON ddl_command_start EXECUTE FUNCTION stall()";
     execute(&pool, &format!("DROP SCHEMA n_and_i CASCADE; {RELEASED_SCHEMA}; {slow_ddl}")).await;
-    // This is below the registry's general timeout.
-    timeout(Duration::from_secs(9), client.renew()).await.unwrap().unwrap();
+    timeout(BEFORE_GENERAL_TIMEOUT, client.renew()).await.unwrap().unwrap();
     database.end_sessions().await;
 }
 
@@ -272,7 +303,7 @@ async fn a_failed_request_tells_whether_it_may_have_run_and_whether_a_retry_can_
     let mut client = Client::connect(&pool).await;
     proxy.redirect(failing_pooler(FailsAt::Login, "08P01", "no server"));
     database.end_sessions().await;
-    while client.renew().await.is_ok() {}
+    client.renew().await.unwrap_err();
     for (at, code, message, expected) in [
         (FailsAt::Login, "08P01", "server login has been failing", "NotExecuted"),
         (FailsAt::Login, "28P01", "wrong password", "Configuration"),
@@ -283,6 +314,8 @@ async fn a_failed_request_tells_whether_it_may_have_run_and_whether_a_retry_can_
         (FailsAt::Query, "57P01", "terminating connection", "Unknown"),
         (FailsAt::Query, "08P01", "server conn crashed?", "Unknown"),
         (FailsAt::Query, "XX000", "the quota is exceeded", "Unknown"),
+        // This case comes last, because the registry keeps its connections after such an error.
+        (FailsAt::Query, "54000", "a limit other than that of the name", "NotExecuted"),
     ] {
         proxy.redirect(failing_pooler(at, code, message));
         let listed = client.registry.groups("").await;
@@ -308,7 +341,7 @@ async fn requests_override_a_strict_isolation_level_even_if_it_was_set_after_con
     );
     execute(&admin, &strict).await;
     database.end_sessions().await;
-    while earlier.renew().await.is_ok() {}
+    earlier.renew().await.ok();
     earlier.renew().await.expect("only one request may fail");
     Client::connect(&admin).await;
 }

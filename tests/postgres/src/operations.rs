@@ -1,6 +1,6 @@
 //! A database team's everyday operations, under running workers.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use n_and_i::{Config, RegistrationError};
 use n_and_i_postgres::PostgresRegistry;
@@ -103,8 +103,10 @@ async fn connect_warns_about_a_silent_address_and_recovers() {
     let (_database, proxy, pool) = proxied_pool_of(1);
     let log = Log::default();
     proxy.silence_new(true);
+    let started = Instant::now();
     tokio::join!(Owner::start(&pool).with_subscriber(log.clone()), async {
         warns_of(&log, "no connection within").await;
+        assert!(started.elapsed() >= Duration::from_secs(2), "a slow handshake must not warn");
         proxy.silence_new(false);
     });
 }

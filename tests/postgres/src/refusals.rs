@@ -82,6 +82,14 @@ async fn an_internal_error_of_the_server_is_not_mistaken_for_a_proxys_outage() {
     assert!(refusal(&pool).await.contains("internal_error"));
 }
 
+#[tokio::test]
+async fn check_reports_a_missing_schema_with_a_remedy() {
+    let database = Database::new();
+    let mut connection = database.pool(1).acquire().await.unwrap();
+    let error = PostgresRegistry::check(&mut connection).await.unwrap_err();
+    assert!(matches!(error, ConnectError::Refused { advice, .. } if !advice.is_empty()), "{error}");
+}
+
 /// Returns the error that ends `connect`.
 pub(crate) async fn refusal(pool: &sqlx::PgPool) -> String {
     let ended =

@@ -175,6 +175,23 @@ fn a_certificate_or_key_is_used_or_refused_unless_only_a_variable_names_an_absen
     );
 }
 
+/// sqlx would silently skip PEM text that it does not recognize.
+#[test]
+fn pem_text_replaces_a_path_only_if_it_is_the_whole_value_of_a_variable() {
+    let home = Home::new();
+    // Unlike that of a random certificate, this text is never too long for a path.
+    let text = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----";
+    home.write("short", text);
+    home.write("prefixed", &format!("subject=db\n{text}"));
+    home.write("cut", text.trim_end_matches('-'));
+    home.check(
+        "?ssl=true PGSSLCERT=<short PGSSLKEY=key.pem => sslcert -----BEGIN CERTIFICATE-----
+        ?ssl=true PGSSLROOTCERT=<prefixed => refuses PGSSLROOTCERT=(hidden)
+        ?ssl=true PGSSLROOTCERT=<cut => refuses PGSSLROOTCERT=(hidden)
+        ?sslrootcert=-----BEGIN%20CERTIFICATE----- => refuses sslrootcert",
+    );
+}
+
 #[test]
 fn an_error_hides_the_value_of_a_variable_that_may_be_a_secret() {
     Home::new().check(

@@ -60,12 +60,11 @@ async fn a_failed_cast_on_the_server_does_not_quote_the_value() {
     let database = Database::new();
     let pool = database.pool(1);
     let storage = PostgresStorage::<i64, BTreeMap<u8, String>>::connect(&pool, "t").await.unwrap();
-    execute(
-        &pool,
-        "ALTER TABLE t ADD due bigint GENERATED ALWAYS AS ((value->>'1')::bigint) STORED",
-    )
-    .await;
-    let value = [(1, r#"a "hunter2" b"#.to_owned())].into();
-    let error = save(&storage, 7, value, None).await.unwrap_err();
-    assert_eq!(error.to_string(), r#"invalid input syntax for type bigint: "...""#);
+    for (field, target) in [(1, "bigint"), (2, "boolean")] {
+        let cast = format!("GENERATED ALWAYS AS ((value->>'{field}')::{target}) STORED");
+        execute(&pool, &format!("ALTER TABLE t ADD field_{field} {target} {cast}")).await;
+        let value = [(field, r#"a "hunter2" b"#.to_owned())].into();
+        let error = save(&storage, 7, value, None).await.unwrap_err();
+        assert_eq!(error.to_string(), format!(r#"invalid input syntax for type {target}: "...""#));
+    }
 }
