@@ -141,9 +141,9 @@ async fn an_upload_avoids_the_only_connection_if_unread_uploads_can_fill_its_win
             sleep(SECOND / 10).await;
         }
         // This upload has not used any of the window yet when the next one is placed.
-        let hold = send(&forward, http2(Method::PUT, "/hold", sized(simultaneous)));
+        let upload = send(&forward, http2(Method::PUT, "/hold", sized(simultaneous)));
         let echo = send(&forward, http2(Method::PUT, "/", sized(1_500_000)));
-        let (_held, response) = tokio::join!(hold, echo);
+        let (_held, response) = tokio::join!(upload, echo);
         read(&mut response.into_body(), 1_500_000).await;
     };
     let _clock = PacedClock::with_speedup(2);
@@ -205,7 +205,8 @@ async fn an_http2_connection_that_the_owner_has_closed_without_a_goaway_is_repla
     for _ in 0..2 {
         let accept = async {
             let answer = service_fn(async |_| Ok::<_, Infallible>(Response::default()));
-            tokio::spawn(serve_connection(listener.accept().await.unwrap().0, answer))
+            let (socket, _) = listener.accept().await.unwrap();
+            tokio::spawn(serve_connection(socket, answer)).abort_handle()
         };
         let (response, server) = tokio::join!(
             send(&forward, http2(Method::POST, "/", sized(3))),
