@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_lite::future::{block_on, poll_once};
-use n_and_i::partitions::{Answer, Era, PartitionSet, Request};
+use n_and_i::partitions::{Answer, Era, Granted, PartitionSet, Request};
 use n_and_i::{
     Group, Owner, Partitions, Peers, RegistrationError, Registry, ServerTime, WorkerId, discover,
 };
@@ -104,6 +104,30 @@ fn a_worker_uses_a_grant_only_while_the_registry_says_that_it_may_own() {
     assert_eq!(change(&mut group.peers[1]).lease().unwrap().partitions().len(), 2);
     assert!(!lease.may_finish(), "the old lease must have ended");
     assert!(change(&mut group.peers[0]).lease().is_none());
+}
+
+#[test]
+fn a_partition_that_the_registry_takes_without_a_revocation_gets_no_time_to_finish() {
+    let tamper = |_: &Request, mut answer| {
+        if let Answer::Renewed(renewed) = &mut answer
+            && renewed.give > 0
+        {
+            renewed.give = 0;
+            renewed.revision += 1;
+            renewed.has = Some(Granted { partitions: PartitionSet::all(2), token: i64::MAX });
+        }
+        answer
+    };
+    let (mut group, may_own) = (Workers::new(partitioned(4)), Arc::new(AtomicBool::new(true)));
+    Tampered { link: group.registry.clone(), tamper, may_own }.join(&mut group);
+    group.pass(4 * INTERVAL);
+    let lease = change(&mut group.peers[0]).lease().unwrap();
+    group.join();
+    for _ in 0..80 {
+        group.pass(INTERVAL / 16);
+        assert_eq!(lease.may_finish(), lease.is_live());
+    }
+    assert!(!lease.is_live(), "the lease must have ended");
 }
 
 #[test]
