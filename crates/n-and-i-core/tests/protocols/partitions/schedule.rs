@@ -150,14 +150,16 @@ fn a_change_waits_for_the_request_in_flight_and_is_sent_right_after_its_answer()
 #[test]
 fn a_worker_with_an_address_polls_as_eagerly_as_the_group_and_the_round_trip_allow() {
     let millis = Duration::from_millis;
-    for (members, round_trip, pause) in [
-        (2, millis(1), INTERVAL / 256),
-        (50, millis(1), millis(50)),
-        (2, millis(10), millis(40)),
-        (2, millis(100), INTERVAL / 16),
+    for (members, round_trip, announces_stop, pause) in [
+        (2, millis(1), true, INTERVAL / 256),
+        (2, millis(1), false, INTERVAL / 256),
+        (50, millis(1), true, millis(50)),
+        (2, millis(10), true, millis(40)),
+        (2, millis(100), true, INTERVAL / 16),
     ] {
         let (mut scene, owner) = Scene::with_owner();
         let settings = Settings::new(terms(4)).with_standby(Duration::ZERO);
+        let settings = settings.with_announced_stop(announces_stop);
         let id = WorkerId::from_u128(2 << 64);
         let mut worker = Worker::new(id, settings.with_address("a:1").unwrap(), scene.now);
         let mut sent = Vec::new();

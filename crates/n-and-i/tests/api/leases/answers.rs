@@ -112,9 +112,9 @@ fn a_partition_that_the_registry_takes_without_a_revocation_gets_no_time_to_fini
         if let Answer::Renewed(renewed) = &mut answer
             && renewed.give > 0
         {
+            // Keep the revision. The real registry would take a higher one as proof of data loss.
             renewed.give = 0;
-            renewed.revision += 1;
-            renewed.has = Some(Granted { partitions: PartitionSet::all(2), token: i64::MAX });
+            renewed.has = Some(Granted { partitions: PartitionSet::all(2), token: 1 << 60 });
         }
         answer
     };
@@ -128,6 +128,9 @@ fn a_partition_that_the_registry_takes_without_a_revocation_gets_no_time_to_fini
         assert_eq!(lease.may_finish(), lease.is_live());
     }
     assert!(!lease.is_live(), "the lease must have ended");
+    let smaller = change(&mut group.peers[0]).lease().unwrap();
+    assert_eq!(smaller.partitions(), [0, 1]);
+    assert!(smaller.is_live(), "the worker must keep its other partitions");
 }
 
 #[test]
