@@ -34,6 +34,7 @@ async fn settings_can_be_set_in_any_order() {
     let (_owner, bystander) = (group.owner("a:1").await, group.bystander());
     let defaults = layer(&bystander);
     let forwards = setters.iter().fold(defaults.clone(), |layer, set| set(layer));
+    assert_ne!(format!("{forwards:?}"), format!("{defaults:?}"));
     let backwards = setters.iter().rev().fold(defaults, |layer, set| set(layer));
     assert_eq!(format!("{forwards:?}"), format!("{backwards:?}"));
     // The `Debug` output shows neither the client nor the rule for retries.

@@ -50,6 +50,7 @@ fn the_settings_of_a_task_source_can_be_set_in_any_order() -> Result<(), ConfigE
     let (period, timeout) = (Duration::from_secs(3), Duration::from_secs(90));
     let forwards = source().with_period(period)?.with_timeout(timeout)?.with_max_start_rate(7)?;
     let backwards = source().with_max_start_rate(7)?.with_timeout(timeout)?.with_period(period)?;
+    assert_ne!(format!("{forwards:?}"), format!("{:?}", source()));
     assert_eq!(format!("{forwards:?}"), format!("{backwards:?}"));
     Ok(())
 }
@@ -63,13 +64,12 @@ fn the_settings_of_a_keyed_state_can_be_set_in_any_order() {
         .with_idle_timeout(idle_timeout)
         .with_capacity(7)
         .with_storage_timeout(storage_timeout)
-        .without_automatic_load()
-        .without_call_limit();
+        .without_automatic_load();
     let backwards = state()
-        .without_call_limit()
         .without_automatic_load()
         .with_storage_timeout(storage_timeout)
         .with_capacity(7)
         .with_idle_timeout(idle_timeout);
+    assert_ne!(format!("{forwards:?}"), format!("{:?}", state()));
     assert_eq!(format!("{forwards:?}"), format!("{backwards:?}"));
 }

@@ -114,7 +114,8 @@ fn a_partition_that_the_registry_takes_without_a_revocation_gets_no_time_to_fini
         {
             // Keep the revision. The real registry would take a higher one as proof of data loss.
             renewed.give = 0;
-            renewed.has = Some(Granted { partitions: PartitionSet::all(2), token: 1 << 60 });
+            let token = 1 << 60; // Higher than every real token.
+            renewed.has = Some(Granted { partitions: PartitionSet::all(2), token });
         }
         answer
     };

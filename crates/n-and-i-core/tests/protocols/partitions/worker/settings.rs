@@ -38,7 +38,9 @@ fn by_default_only_a_worker_with_an_address_announces_its_stop() {
         let mut scene = Scene::with(1);
         scene.start(settings);
         scene.run(INTERVAL * 4);
+        assert_eq!(scene.owned(1).len(), 2);
         scene.workers[1].handle_leave(scene.now);
+        // A worker that announces its stop keeps working until the others are ready.
         assert_eq!(scene.owned(1).len(), if announces { 2 } else { 0 });
     }
 }
