@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use n_and_i_test_support::{Port, eventually_async};
-use n_and_i_tokio::{Config, Handle, Shards, TestRegistry};
+use n_and_i_tokio::state::Shards;
+use n_and_i_tokio::{Config, Handle, TestRegistry};
 use n_and_i_tower::ForwardLayer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};

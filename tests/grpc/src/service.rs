@@ -11,7 +11,7 @@ use bytes::{Buf, BufMut};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt, TryStreamExt};
 use http::uri::PathAndQuery;
-use n_and_i_tokio::Shard;
+use n_and_i_tokio::state::Shard;
 use tonic::body::Body;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::BoxFuture;

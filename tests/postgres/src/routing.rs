@@ -2,7 +2,8 @@
 
 use n_and_i_postgres::PostgresRegistry;
 use n_and_i_test_support::{FaultProxy, PostgresServer, check_routing, check_switchover};
-use n_and_i_tokio::{discover, gateway};
+use n_and_i_tokio::discover;
+use n_and_i_tokio::routing::gateway;
 use tokio::runtime::Handle;
 use tokio::task::block_in_place;
 

@@ -40,7 +40,7 @@ fn hundreds_of_workers_share_the_executor() {
 #[test]
 fn workers_and_a_gateway_find_the_owners() {
     let registry = MemoryRegistry::new();
-    let gateway = |config| n_and_i_async_std::gateway(registry.clone(), config);
+    let gateway = |config| n_and_i_async_std::routing::gateway(registry.clone(), config);
     n_and_i_test_support::check_routing(
         |_, config| discover(registry.clone(), config),
         gateway,

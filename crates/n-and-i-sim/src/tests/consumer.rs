@@ -9,7 +9,7 @@ use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use n_and_i::{Lease, Partition, Partitions, Peers, Reason};
-use n_and_i_tokio::spawned;
+use n_and_i_tokio::tasks::spawned;
 use tokio::task::JoinSet;
 
 use super::profile::{Consumer, FanOut, Gate, Loop};

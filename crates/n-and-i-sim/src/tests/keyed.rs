@@ -23,7 +23,7 @@ use std::time::Duration;
 use futures_lite::future::or;
 use futures_util::future::{try_join, try_join_all};
 use n_and_i::{BoxError, KeyedState, Partition, Partitions, Peers};
-use n_and_i_tokio::spawned;
+use n_and_i_tokio::tasks::spawned;
 
 use super::TASKS;
 use super::profile::Loop;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_lite::future::or;
 use futures_util::future::{join_all, try_join, try_join_all};
 use n_and_i::{BoxError, Partition, Partitions, Peers, Shard, ShardError, Shards};
-use n_and_i_tokio::spawned;
+use n_and_i_tokio::tasks::spawned;
 
 use super::TASKS;
 use super::ledger::Job;

@@ -53,7 +53,7 @@ fn the_consumer_may_live_on_any_executor() {
 #[test]
 fn workers_and_a_gateway_find_the_owners() {
     let registry = MemoryRegistry::new();
-    let gateway = |config| n_and_i_smol::gateway(registry.clone(), config);
+    let gateway = |config| n_and_i_smol::routing::gateway(registry.clone(), config);
     n_and_i_test_support::check_routing(
         |_, config| discover(registry.clone(), config),
         gateway,

@@ -8,7 +8,8 @@ use std::hint::black_box;
 use std::thread;
 use std::time::Duration;
 
-use n_and_i_tokio::{Config, Handle, Partitions, Peers, TaskSource, TestRegistry, spawned};
+use n_and_i_tokio::tasks::{TaskSource, spawned};
+use n_and_i_tokio::{Config, Handle, Partitions, Peers, TestRegistry};
 use tokio::runtime::Builder;
 
 /// The default for Tokio's threads.

@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use n_and_i_test_support::eventually_async;
-use n_and_i_tokio::{Config, MemoryRegistry, Partitions, Peers, discover, spawned};
+use n_and_i_tokio::tasks::spawned;
+use n_and_i_tokio::{Config, MemoryRegistry, Partitions, Peers, discover};
 
 const INTERVAL: Duration = Duration::from_millis(400);
 

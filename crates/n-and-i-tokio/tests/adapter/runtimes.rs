@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use n_and_i::Registry;
 use n_and_i_test_support::any_runtime::AnyRuntime;
-use n_and_i_tokio::{Config, Handle, MemoryRegistry, NoRuntime, Peers, Reason, Tokio, discover};
+use n_and_i_tokio::leases::Reason;
+use n_and_i_tokio::{Config, Handle, MemoryRegistry, NoRuntime, Peers, Tokio, discover};
 use tokio::runtime::{self, Builder, Runtime};
 
 /// Entered to join, and left to itself from then on.

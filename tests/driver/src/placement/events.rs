@@ -7,7 +7,8 @@ use n_and_i::partitions::{PartitionSet, Proposal, ViewRequest};
 use n_and_i::placement::Summary;
 use n_and_i_test_support::Log;
 use n_and_i_test_support::paused::{join, partitions, pass};
-use n_and_i_tokio::{Config, Handle, Owner, Partitions};
+use n_and_i_tokio::routing::Owner;
+use n_and_i_tokio::{Config, Handle, Partitions};
 use tracing::subscriber::set_default;
 
 use super::{balanced, registry};

@@ -3,7 +3,8 @@
 use n_and_i::partitions::ViewRequest;
 use n_and_i_test_support::paused::pass;
 use n_and_i_test_support::{Link, Server};
-use n_and_i_tokio::{Gateway, Handle};
+use n_and_i_tokio::Handle;
+use n_and_i_tokio::routing::Gateway;
 
 use super::{Starts, run_each};
 

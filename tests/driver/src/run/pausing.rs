@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use n_and_i_test_support::Server;
 use n_and_i_test_support::paused::{join, partitions, pass};
-use n_and_i_tokio::{Partitions, Peers, TaskSource, spawned};
+use n_and_i_tokio::tasks::{TaskSource, spawned};
+use n_and_i_tokio::{Partitions, Peers};
 
 use crate::fixtures::counter::Counter;
 use crate::fixtures::spawn::spawn_boxed;

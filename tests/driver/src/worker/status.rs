@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use n_and_i_test_support::paused::{discover, join, pairs, partitions, pass};
 use n_and_i_test_support::{Ledger, Server};
-use n_and_i_tokio::{DrainError, Handle, WorkerState};
+use n_and_i_tokio::Handle;
+use n_and_i_tokio::operations::{DrainError, WorkerState};
 
 use crate::worker::moved::work;
 

@@ -7,7 +7,8 @@ use n_and_i::scripts::{self, Call};
 use n_and_i::{Group, LeaseStore, RegistrationError, Registry, WorkerId};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{FaultProxy, RedisServer, check_redis_switchovers, check_routing};
-use n_and_i_tokio::{discover, gateway};
+use n_and_i_tokio::discover;
+use n_and_i_tokio::routing::gateway;
 use redis::aio::MultiplexedConnection;
 
 /// Runs the released script, which knows nothing of notes and versions.

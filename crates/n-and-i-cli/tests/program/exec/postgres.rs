@@ -65,7 +65,8 @@ fn a_gateway_finds_a_workers_address_and_exec_rejects_an_invalid_address() {
     let gateway = database.runtime.block_on(async {
         let pool = sqlx::PgPool::connect(&database.url()).await.unwrap();
         let config = Config::new("x", Duration::from_secs(1)).unwrap().with_partitions(4).unwrap();
-        n_and_i_tokio::gateway(PostgresRegistry::connect(&pool).await.unwrap(), config).unwrap()
+        n_and_i_tokio::routing::gateway(PostgresRegistry::connect(&pool).await.unwrap(), config)
+            .unwrap()
     });
     let owner = eventually("the key has an owner", || {
         database.runtime.block_on(gateway.refresh_owners()).ok()?;

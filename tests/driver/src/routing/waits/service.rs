@@ -7,7 +7,8 @@ use std::time::Duration;
 use n_and_i::Registry;
 use n_and_i::partitions::{ViewReply, ViewRequest};
 use n_and_i_test_support::paused::{join, pass};
-use n_and_i_tokio::{Config, Gateway, Handle, Owner, Partitions, Peer, Tokio};
+use n_and_i_tokio::routing::{Gateway, Owner, Peer};
+use n_and_i_tokio::{Config, Handle, Partitions, Tokio};
 use tokio::time::{Instant, sleep};
 
 use super::store::Store;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use n_and_i_test_support::Log;
 use n_and_i_test_support::paused::pass;
-use n_and_i_tokio::StateError;
+use n_and_i_tokio::state::StateError;
 use tokio::time::Instant;
 
 use super::database::{Fault, LATENCY, add, alone, get, start_adding};

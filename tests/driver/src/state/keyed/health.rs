@@ -5,7 +5,7 @@ use std::ops::Range;
 use futures_util::future::join_all;
 use n_and_i_test_support::paused::{join, partitions, pass};
 use n_and_i_test_support::{Log, Server};
-use n_and_i_tokio::Failure;
+use n_and_i_tokio::operations::Failure;
 
 use super::database::{Database, Fault, State, add, alone, get, serve, start};
 

@@ -6,7 +6,8 @@ use std::sync::{Arc, OnceLock};
 use futures_util::future::join_all;
 use n_and_i_test_support::Server;
 use n_and_i_test_support::paused::{join, partitions, pass};
-use n_and_i_tokio::{BoxError, KeyedState, Save, SaveError, Storage};
+use n_and_i_tokio::BoxError;
+use n_and_i_tokio::state::{KeyedState, Save, SaveError, Storage};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 

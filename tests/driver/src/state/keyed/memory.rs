@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use n_and_i_test_support::Server;
 use n_and_i_test_support::paused::{join, partitions, pass};
-use n_and_i_tokio::{KeyedState, MemoryStorage, StorageFault};
+use n_and_i_tokio::state::{KeyedState, MemoryStorage, StorageFault};
 
 use super::database::{Database, add, alone, get, start};
 use crate::fixtures::spawn::spawn_boxed;

@@ -3,8 +3,9 @@
 use std::convert::Infallible;
 
 use n_and_i_test_support::paused::{partitions, pass};
-use n_and_i_tokio::{
-    KeyedState, MemoryStorage, Save, SaveError, StateError, Storage, StorageFault, TestRegistry,
+use n_and_i_tokio::TestRegistry;
+use n_and_i_tokio::state::{
+    KeyedState, MemoryStorage, Save, SaveError, StateError, Storage, StorageFault,
 };
 
 use crate::fixtures::spawn::spawn_boxed;

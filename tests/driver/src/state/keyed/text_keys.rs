@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use n_and_i_test_support::paused::{partitions, pass};
-use n_and_i_tokio::{KeyedState, MemoryStorage, TestRegistry};
+use n_and_i_tokio::TestRegistry;
+use n_and_i_tokio::state::{KeyedState, MemoryStorage};
 
 use crate::fixtures::spawn::spawn_boxed;
 

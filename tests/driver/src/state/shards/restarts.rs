@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use n_and_i_test_support::paused::{join, partitions, pass};
 use n_and_i_test_support::{Log, Server};
-use n_and_i_tokio::{ShardError, Shards};
+use n_and_i_tokio::state::{ShardError, Shards};
 use tokio::time::timeout;
 
 use super::{Replica, Storage, increment};

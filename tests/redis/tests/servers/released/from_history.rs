@@ -6,7 +6,8 @@ use std::time::Duration;
 use n_and_i::partitions::{self, Says, ViewReply, ViewRequest};
 use n_and_i::{Config, Registry as _, WorkerId};
 use n_and_i_test_support::{Group, RedisServer, Sharing, check_placement, check_routing};
-use n_and_i_tokio::{discover, gateway};
+use n_and_i_tokio::discover;
+use n_and_i_tokio::routing::gateway;
 
 use super::registry::{Release, start, start_on};
 

@@ -9,7 +9,8 @@ use n_and_i::partitions::{
 use n_and_i::{Config, Registry, WorkerId};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{RedisServer, eventually};
-use n_and_i_tokio::{discover, gateway};
+use n_and_i_tokio::discover;
+use n_and_i_tokio::routing::gateway;
 
 use super::{Workers, group, publish, read};
 
