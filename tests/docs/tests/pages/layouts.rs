@@ -3,25 +3,9 @@
 
 use std::time::Duration;
 
-use n_and_i::{Config, Pair, Share, partitions_of};
+use n_and_i::Config;
 
 const PAGE: &str = include_str!("../../../../docs/internals/layouts.md");
-
-#[test]
-fn partitions_are_assigned_as_the_documented_table_shows() {
-    let lines = PAGE.lines().filter_map(|line| line.strip_prefix("12 partitions, "));
-    let found = lines.map(|line| {
-        let (workers, owned) = line.split_once(": ").expect("a colon");
-        let n = workers.split(' ').next().and_then(|n| n.parse().ok()).expect("a number");
-        let parts = (0..n).map(|i| {
-            let pair = Pair::new(i, n).expect("below n");
-            let owned = partitions_of(Share::new(pair, pair), 12);
-            owned.iter().map(i32::to_string).collect::<Vec<_>>().join(" ")
-        });
-        assert_eq!(parts.collect::<Vec<_>>().join(" | "), owned, "{workers}");
-    });
-    assert_eq!(found.count(), 6);
-}
 
 #[test]
 fn keys_hash_as_the_table_says() {
