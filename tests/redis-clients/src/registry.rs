@@ -27,7 +27,6 @@ trait Erased: Send + Sync {
     fn register<'a>(&'a self, request: Request<'a>) -> Boxed<'a, Outcome>;
     fn kind(&self) -> &'static str;
     fn recognizes_repeats(&self) -> bool;
-    fn keeps_places(&self) -> bool;
     fn keeps_leases(&self) -> bool;
     fn lease<'a>(
         &'a self,
@@ -54,10 +53,6 @@ impl<R: Registry> Erased for R {
 
     fn recognizes_repeats(&self) -> bool {
         Registry::recognizes_repeats(self)
-    }
-
-    fn keeps_places(&self) -> bool {
-        Registry::keeps_places(self)
     }
 
     fn keeps_leases(&self) -> bool {
@@ -113,10 +108,6 @@ impl Registry for AnyRegistry {
 
     fn recognizes_repeats(&self) -> bool {
         self.inner.recognizes_repeats()
-    }
-
-    fn keeps_places(&self) -> bool {
-        self.inner.keeps_places()
     }
 
     fn keeps_leases(&self) -> bool {
