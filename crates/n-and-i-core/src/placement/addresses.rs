@@ -23,7 +23,7 @@ use crate::partitions::{Phase, View, WorkerView};
 
 /// Returns whether an address names no host, like `0.0.0.0:8080`, `:8080` or `http://[::]/`. A
 /// server can listen on such an address, but a client that connects to it reaches its own machine.
-#[cfg_attr(any(docsrs, not(doc)), doc(hidden))]
+#[doc(hidden)]
 pub fn is_wildcard_address(address: &str) -> bool {
     let is_unspecified = |host: &str| {
         let host = host.trim_start_matches('[').trim_end_matches(']');
@@ -41,7 +41,7 @@ pub fn is_wildcard_address(address: &str) -> bool {
 /// An address that several members have published.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-#[cfg_attr(any(docsrs, not(doc)), doc(hidden))]
+#[doc(hidden)]
 pub struct SharedAddress<'a> {
     /// The address.
     pub address: String,
@@ -84,7 +84,7 @@ impl<'a> SharedAddress<'a> {
 /// reach.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-#[cfg_attr(any(docsrs, not(doc)), doc(hidden))]
+#[doc(hidden)]
 pub struct UnreachableAddress<'a> {
     /// The address.
     pub address: String,

@@ -18,7 +18,7 @@ const MATURE_HISTORY: f64 = 0.75;
 /// Instead, the average keeps track of its own standard error. When a partition moves, both the
 /// average and its error move with it to the next owner.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-#[cfg_attr(any(docsrs, not(doc)), doc(hidden))]
+#[doc(hidden)]
 pub struct Load {
     rate: f32,
     /// The standard error of `rate`. The lowest byte of its bits is always zero, because `to_bits`

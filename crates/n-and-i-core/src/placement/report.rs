@@ -119,9 +119,8 @@ impl Failing {
 
     /// Returns the item of the note's field `failing`, with the error message if `has_error`.
     fn encode(&self, has_error: bool) -> String {
-        // The group may include planners of an earlier release, which do not know the `running`
-        // field. They leave a failing partition in place only if its failure is marked as partial.
-        // So mark running work as partial too. `decode_failing` removes that mark again.
+        // The format marks running work as partial too, in addition to listing it in the field
+        // `running`. `decode_failing` removes that mark again.
         let mut item = format!("{}:{}:{}:", self.partition, self.count, u8::from(!self.is_acute()));
         if has_error {
             fields::escape(&self.error, &mut item);

@@ -15,7 +15,7 @@ use crate::worker_id::WorkerId;
 /// A group's placement, for operators. Loads are smoothed, and per second.
 #[derive(Clone, PartialEq, Debug, Default)]
 #[non_exhaustive]
-#[cfg_attr(any(docsrs, not(doc)), doc(hidden))]
+#[doc(hidden)]
 pub struct Summary {
     /// Whether the group follows a plan.
     pub is_planned: bool,
@@ -39,7 +39,7 @@ pub struct Summary {
 /// One worker in a [`Summary`].
 #[derive(Clone, PartialEq, Debug)]
 #[non_exhaustive]
-#[cfg_attr(any(docsrs, not(doc)), doc(hidden))]
+#[doc(hidden)]
 pub struct WorkerLoad {
     /// The worker.
     pub id: WorkerId,
@@ -66,7 +66,7 @@ pub struct WorkerLoad {
 /// One partition in a [`Summary`].
 #[derive(Clone, Copy, PartialEq, Debug)]
 #[non_exhaustive]
-#[cfg_attr(any(docsrs, not(doc)), doc(hidden))]
+#[doc(hidden)]
 pub struct PartitionLoad {
     /// The partition.
     pub partition: u16,

@@ -1,9 +1,9 @@
 //! Stores the workers' notes, the load-balancing plan and operators' commands, and combines them
 //! with the lease table into a view.
 //!
-//! No lease depends on this data, and workers of earlier releases update the table without knowing
-//! about it. So it is stored separately from the table. Before each use, any entries that belong to
-//! a departed worker or to an earlier era are dropped.
+//! No lease depends on this data. It is stored separately from the table, and a lease request
+//! updates the table without cleaning it up. So before each use, any entries that belong to a
+//! departed worker or to an earlier era are dropped.
 
 mod text;
 
@@ -185,10 +185,9 @@ impl Notes {
 
     /// Returns the view's version.
     ///
-    /// The version is a digest of the table rather than a counter, because workers of earlier
-    /// releases also change the table, and would not increment a counter. Every change of owner
-    /// changes the digest: a grant raises the token, and a release, an eviction or a claim after
-    /// data loss changes the sets of unowned partitions.
+    /// The version is a digest, because the stored table has no counter of its changes. Every
+    /// change of owner changes the digest: a grant raises the token, and a release, an eviction or
+    /// a claim after data loss changes the sets of unowned partitions.
     fn version(&self, table: &Table) -> ViewVersion {
         let Table { era, generation, token, free, unknown, .. } = table;
         ViewVersion::of(format_args!("{era}/{generation}/{token}/{}/{free}/{unknown}", self.stamp))

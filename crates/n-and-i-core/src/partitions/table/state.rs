@@ -79,9 +79,8 @@ pub struct Table {
     /// The end of the grace period, which suspends evictions after an outage.
     ///
     /// `check_overdue` reuses this field to store when it last started a sweep, so that it can
-    /// limit how often it does so. That is harmless, because a time in the past suspends nothing. A
-    /// separate field would have changed the stored format, which every release must be able to
-    /// read.
+    /// limit how often it does so. That is harmless, because a time in the past suspends nothing.
+    /// The stored format has no separate field for that time.
     pub(super) grace_until: ServerTime,
 
     pub(super) records: BTreeMap<WorkerId, WorkerRecord>,

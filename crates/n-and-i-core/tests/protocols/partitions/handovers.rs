@@ -208,7 +208,7 @@ fn a_worker_never_holds_more_than_its_limit() {
         worker.handle_plan(scene.now, Some(planned.clone()));
         scene.renew_for(INTERVAL, &mut [&mut worker]);
         assert_eq!((owned(&worker).len(), worker.giving()), (2, &replaced));
-        // An older store ignores what the worker asks for, and grants the last partition anyway.
+        // A store that ignores what the worker asks for grants the last partition anyway.
         let mut granted_more = worker.clone();
         let table = scene.table.clone();
         renew_with(&mut scene, &mut granted_more, PartitionSet::all(4));
