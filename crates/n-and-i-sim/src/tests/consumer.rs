@@ -3,6 +3,7 @@
 use std::future::pending;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use futures_lite::future::or;
 use futures_util::future::try_join_all;
@@ -12,7 +13,7 @@ use n_and_i::{Lease, Partition, Partitions, Peers, Reason};
 use n_and_i_tokio::tasks::spawned;
 use tokio::task::JoinSet;
 
-use super::profile::{Consumer, FanOut, Gate, Loop};
+use super::profile::{FanOut, Loop};
 use super::task::{InjectedPanic, Outcome, Worker};
 use super::{TASKS, catalog, keyed, spawning, state};
 
@@ -119,31 +120,28 @@ async fn serve_lease<S>(lease: &Lease<S>, worker: &Worker) -> Outcome {
 
 async fn serve_partition(partition: Partition, worker: Arc<Worker>) -> Outcome {
     worker.note(format_args!("serves {partition} with token {}", partition.token()));
-    let Consumer { fan_out, gate, .. } = worker.release.consumer;
+    let fan_out = worker.release.consumer.fan_out;
     let tasks: Vec<_> = (0..TASKS).filter(|&task| partition.owns(task)).collect();
     if tasks.is_empty() {
         worker.ended(&partition).await;
         return Ok(());
     }
-    let refused = Arc::default();
+    let refused = Arc::<AtomicBool>::default();
     if fan_out == FanOut::Reference {
-        let tasks = tasks.into_iter().map(|task| worker.serve(task, &partition, gate, &refused));
+        let tasks = tasks.into_iter().map(|task| worker.serve(task, &partition, &refused));
         return try_join_all(tasks).await.map(drop);
     }
     let partition = Arc::new(partition);
     let mut children = Vec::new();
     for task in tasks {
-        let handle = match fan_out {
-            FanOut::Arc | FanOut::MixedArc => Arc::clone(&partition),
-            _ => Arc::new(Partition::clone(&partition)),
-        };
-        let gate = match fan_out {
-            FanOut::MixedArc | FanOut::MixedClones => worker.random().pick(Gate::CHOICES),
-            _ => gate,
+        let handle = if fan_out == FanOut::Arc {
+            Arc::clone(&partition)
+        } else {
+            Arc::new(Partition::clone(&partition))
         };
         let worker = Arc::clone(&worker);
         let refused = Arc::clone(&refused);
-        children.push(async move { worker.serve(task, &handle, gate, &refused).await });
+        children.push(async move { worker.serve(task, &handle, &refused).await });
     }
     if !worker.release.consumer.spawns_tasks() {
         return join_unordered(children).await;

@@ -20,8 +20,6 @@ use super::spawning;
 /// How often each kind of event happened.
 pub(super) type Coverage = BTreeMap<&'static str, u64>;
 pub(super) const WORKER_INTERVALS: &str = "worker-intervals";
-/// How long work may clean up after `live()` has waited and then returned false.
-pub(super) const CLEAN_UP: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Default)]
 pub(super) struct SharedLedger(Arc<Mutex<Ledger>>);
@@ -159,7 +157,7 @@ impl Ledger {
     pub(super) fn check_progress(&mut self) {
         let hung = self.history.running().find(|pod| {
             let drain = pod.release.time_to_finish.unwrap_or(Duration::from_secs(20));
-            let limit = drain + CLEAN_UP + 3 * pod.release.interval;
+            let limit = drain + 3 * pod.release.interval;
             pod.asked_to_stop
                 .is_some_and(|asked| self.history.now() > asked.max(pod.stalled_until) + limit)
         });

@@ -7,11 +7,10 @@ use crate::random::Random;
 pub(super) struct Consumer {
     pub(super) main_loop: Loop,
     pub(super) fan_out: FanOut,
-    pub(super) gate: Gate,
-    /// Whether tasks would skip their gate. Read it through [`Consumer::only_pauses`], which
-    /// ignores it where that is unsafe.
-    skips_gate: bool,
-    /// Whether `run_each` serves state in memory, in place of `fan_out` and `gate`.
+    /// Whether tasks would skip the lease check before each job. Read it through
+    /// [`Consumer::only_pauses`], which ignores it where that is unsafe.
+    skips_check: bool,
+    /// Whether `run_each` serves state in memory, in place of `fan_out`.
     pub(super) has_state: bool,
     /// The probability that a job in a storm takes up to 25 s.
     pub(super) long_jobs: f64,
@@ -50,26 +49,20 @@ pub(super) enum FanOut {
     Reference,
     /// Tasks with separate wakers share an `Arc`.
     Arc,
-    /// Tasks with separate wakers share an `Arc`, and each chooses its own gate. They are never
-    /// spawned.
-    MixedArc,
     /// Each task has a clone.
     Clones,
-    /// Each task has a clone, and chooses its own gate.
-    MixedClones,
 }
 
 impl Consumer {
     /// Whether the work on a partition spawns a Tokio task for each of its tasks.
     pub(super) fn spawns_tasks(&self) -> bool {
-        self.main_loop == Loop::Spawned
-            && !matches!(self.fan_out, FanOut::Reference | FanOut::MixedArc)
+        self.main_loop == Loop::Spawned && self.fan_out != FanOut::Reference
     }
 
     /// Returns whether tasks skip their lease check in storms, and await only `pause`. That is safe
     /// only in loops in which the library cancels the work at its drain deadline.
     pub(super) fn only_pauses(&self) -> bool {
-        self.skips_gate
+        self.skips_check
             && !matches!(self.main_loop, Loop::Next | Loop::Stream | Loop::BesideNext)
             && !self.spawns_tasks()
     }
@@ -87,34 +80,13 @@ impl Consumer {
                 Loop::RunTasks,
                 Loop::RunTasks,
             ]),
-            fan_out: random.pick(&[
-                FanOut::Reference,
-                FanOut::Arc,
-                FanOut::MixedArc,
-                FanOut::Clones,
-                FanOut::MixedClones,
-            ]),
-            gate: random.pick(Gate::CHOICES),
+            fan_out: random.pick(&[FanOut::Reference, FanOut::Arc, FanOut::Clones]),
             long_jobs: random.pick(&[0.0, 0.02, 0.3]),
             failures: random.pick(&[0.0, 0.0, 0.005]),
             broken_workers: random.pick(&[0.0, 0.0, 0.0, 0.3]),
             drains: random.pick(&[0.0, 0.0, 0.05]),
-            skips_gate: random.chance(0.2),
+            skips_check: random.chance(0.2),
             has_state: random.chance(0.4),
         }
     }
-}
-
-/// The lease check that a task makes before each job.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Gate {
-    IsLive,
-    Live,
-    /// `live()`, cancelled by a timeout and called again.
-    LiveWithTimeout,
-}
-
-impl Gate {
-    pub(super) const CHOICES: &[Self] =
-        &[Self::IsLive, Self::Live, Self::Live, Self::LiveWithTimeout];
 }

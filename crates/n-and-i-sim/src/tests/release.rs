@@ -31,8 +31,6 @@ pub(super) enum Balancing {
     ByCount,
     /// By load. Each worker gets a random weight.
     ByLoad,
-    /// By count, like release `601fc46` of the library: no notes, plans, lookups or drains.
-    Released,
 }
 
 /// An operation's name, and a function that turns a copy of the current release into the next one.
@@ -48,9 +46,6 @@ pub(super) const OPERATIONS: &[Operation] = &[
     ("load balancing on", |next, _, _| next.balancing = Balancing::ByLoad),
     ("load balancing off", |next, _, _| next.balancing = Balancing::ByCount),
     ("limit on or off", |next, _, _| next.is_limited = !next.is_limited),
-    ("to or from 601fc46", |next, _, _| {
-        next.balancing = if next.is_released() { Balancing::ByLoad } else { Balancing::Released };
-    }),
     ("rollback", |next, previous, _| *next = *previous),
     ("next step of a move", |next, _, _| {
         if next.moved_from.take().is_none() {
@@ -81,10 +76,6 @@ impl Release {
         }
     }
 
-    pub(super) fn is_released(&self) -> bool {
-        self.balancing == Balancing::Released
-    }
-
     /// Returns the most partitions that a worker may own, if the release has a limit. The limit
     /// leaves room for all partitions only while all processes run.
     ///
@@ -92,7 +83,7 @@ impl Release {
     /// one of its two workers.
     pub(super) fn max_partitions(&self) -> Option<u32> {
         let replicas = u32::try_from(self.replicas).expect("a group is small");
-        if !self.is_limited || self.is_released() {
+        if !self.is_limited {
             return None;
         }
         Some(self.partitions?.unsigned_abs().div_ceil(replicas))

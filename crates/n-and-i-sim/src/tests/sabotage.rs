@@ -87,11 +87,9 @@ impl Saboteur {
         let mut ledger = self.ledger.lock();
         let has_moved = |cause| summary.moves.first().is_some_and(|latest| latest.cause == cause);
         let has_weights = summary.workers.iter().any(|worker| worker.weight > Some(1));
-        let has_released = ledger.history.running().any(|pod| pod.release.is_released());
         for (name, holds) in [
             ("plans with weights", summary.is_planned && has_weights),
             ("plans without loss detection", summary.is_planned && !view.detects_data_loss),
-            ("plans beside 601fc46", has_released),
             ("plans after a move for load", has_moved(Cause::Load)),
             ("plans after a move for failure", has_moved(Cause::Failure)),
         ] {

@@ -85,7 +85,7 @@ fn generated_services_keep_the_guarantees() {
         "recoveries",
         "failures",
         "panics",
-        "resumed in live()",
+        "clean-ups",
         "pauses while draining",
         "spawned",
         "drains beside next() with pairs",
@@ -113,7 +113,6 @@ fn generated_services_keep_the_guarantees() {
         "dead planners",
         "plans with weights",
         "plans without loss detection",
-        "plans beside 601fc46",
         "plans after a move for load",
         "plans after a move for failure",
     ];

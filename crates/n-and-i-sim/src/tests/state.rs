@@ -93,7 +93,7 @@ async fn serve_partition(partition: Partition, service: Arc<Service>) -> Result<
         let duration = worker.up_to(12 * worker.release.interval);
         worker.disturb(duration);
         partition.pause(duration).await;
-        if !partition.live().await {
+        if !partition.is_live() {
             return Ok(());
         }
     }

@@ -12,12 +12,14 @@ use futures_lite::future::{or, poll_once};
 use futures_util::FutureExt;
 use n_and_i::{DrainWindow, Lease, Partition, Task};
 
-use super::ledger::{CLEAN_UP, Job, Owner, SharedLedger};
-use super::profile::Gate;
+use super::ledger::{Job, Owner, SharedLedger};
 use super::release::Release;
 use super::watchdog::Watchdog;
 use crate::Time;
 use crate::random::Random;
+
+/// The longest that a task tries to clean up after `is_live()` has returned false.
+const CLEAN_UP: Duration = Duration::from_secs(10);
 
 pub(super) type Outcome<T = ()> = Result<T, &'static str>;
 
@@ -39,38 +41,36 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    /// Serves a task of a partition. `refused` records that `live()` has returned false to any of
-    /// its tasks.
+    /// Serves a task of a partition. `refused` records that `is_live()` has returned false to any
+    /// of the partition's tasks. That task's loop has then ended, so the work must not resume.
     pub(super) async fn serve(
         &self,
         task: u8,
         partition: &Partition,
-        gate: Gate,
-        refused: &Arc<AtomicBool>,
+        refused: &AtomicBool,
     ) -> Outcome {
-        if gate == Gate::IsLive || self.release.consumer.only_pauses() {
+        const RESUMED: &str = "is_live() returned true after false";
+        if self.release.consumer.only_pauses() {
             return self.serve_while_live(task, partition).await;
         }
-        while self.live(partition, gate).await {
-            self.check(!refused.load(Ordering::Relaxed), "live() returned true after false");
+        while partition.is_live() {
+            self.check(!refused.load(Ordering::Relaxed), RESUMED);
             self.job(task, partition).await?;
         }
         refused.store(true, Ordering::Relaxed);
-        self.note(format_args!("live() returns false to task {task}"));
+        self.note(format_args!("is_live() returns false to task {task}"));
         if self.chance_in_storm(0.2) {
+            self.ledger.lock().count("clean-ups", 1);
             self.disturb(CLEAN_UP);
             self.time.sleep(self.up_to(CLEAN_UP)).await;
-            self.check(
-                partition.live().now_or_never() == Some(false),
-                "live() took back its false",
-            );
+            self.check(!partition.is_live(), RESUMED);
         }
         Ok(())
     }
 
     pub(super) async fn serve_while_live(&self, task: u8, ownership: &impl Ownership) -> Outcome {
         if self.release.consumer.only_pauses() {
-            Box::pin(self.serve_without_gate(task, ownership)).await;
+            Box::pin(self.serve_without_check(task, ownership)).await;
             return Ok(());
         }
         while ownership.is_live() {
@@ -83,7 +83,7 @@ impl Worker {
     ///
     /// Virtual time stands still during a poll, so a loop that never yields would hang instead of
     /// missing its deadline. It is reported at its first pause that does not yield.
-    async fn serve_without_gate(&self, task: u8, ownership: &impl Ownership) {
+    async fn serve_without_check(&self, task: u8, ownership: &impl Ownership) {
         let interval = self.release.interval;
         while self.chance_in_storm(1.0) || ownership.is_live() {
             self.check(ownership.may_finish(), "a job began after the drain deadline");
@@ -157,25 +157,6 @@ impl Worker {
     pub(super) fn expect_backoff(&self) {
         let earlier = self.failures.fetch_add(1, Ordering::Relaxed);
         self.disturb(Duration::from_millis(1_500 << earlier.min(6)));
-    }
-
-    async fn live(&self, partition: &Partition, gate: Gate) -> bool {
-        let began = self.time.true_time();
-        let live = || self.on_time("live()", partition.live(), || false);
-        let is_live = loop {
-            if gate == Gate::Live {
-                break live().await;
-            }
-            let timeout = self.time.sleep(self.release.interval);
-            if let Some(is_live) = or(live().map(Some), timeout.map(|()| None)).await {
-                break is_live;
-            }
-        };
-        if is_live && self.time.true_time() > began {
-            self.note(format_args!("resumes {partition} with token {}", partition.token()));
-            self.ledger.lock().count("resumed in live()", 1);
-        }
-        is_live
     }
 
     async fn pause(&self, ownership: &impl Ownership, duration: Duration) {
