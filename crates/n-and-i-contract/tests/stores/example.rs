@@ -54,6 +54,21 @@ async fn the_example_recovers_from_lost_scripts_a_dead_connection_and_a_failover
 }
 
 #[tokio::test]
+async fn the_example_refuses_the_reply_to_another_request_and_reconnects() {
+    let server = RedisServer::start();
+    let proxy = FaultProxy::start(server.port());
+    let adapter = Adapter::new(redis::Client::open(("127.0.0.1", proxy.port())).unwrap());
+    let config = Config::new("example", Duration::from_secs(60)).unwrap();
+    let register = || adapter.register(Request::new(config.group(), Stamp::from_u128(1), None));
+    register().await.unwrap();
+
+    proxy.shift_replies();
+    let error = register().await.unwrap_err();
+    assert!(error.to_string().contains("another command's"), "{error}");
+    register().await.unwrap();
+}
+
+#[tokio::test]
 async fn the_example_hides_a_password_that_redis_quotes() {
     let lacks_login = ["--rename-command", "AUTH", "", "--rename-command", "HELLO", ""];
     let server = RedisServer::start_with(&lacks_login);

@@ -5,22 +5,15 @@ use std::time::Duration;
 use fred::interfaces::ClientLike;
 use fred::types::Builder;
 use futures_lite::future::block_on;
-use n_and_i::{
-    Group, HandOff, HandOffReply, Left, MemoryRegistry, Registered, RegistrationError, Registry,
-    Request, WorkerId,
-};
+use n_and_i::MemoryRegistry;
 use n_and_i_contract::{Check, Contract, Report, Threads};
 use n_and_i_fred::FredRegistry;
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::RedisServer;
 use n_and_i_tokio::Tokio;
 
-/// The checks of pairs, and of partitions: as many with leases as with places.
-const ALL: usize = 12 + 14;
-/// The checks of views.
-const VIEW: usize = 2;
-/// The check of repeats with pairs.
-const REPEATS: usize = 1;
+/// The checks of pairs, and those of partitions.
+const ALL: usize = 13 + 16;
 
 fn contract() -> Contract {
     Contract::new().with_interval(Duration::from_millis(400)).expect("an interval")
@@ -29,10 +22,8 @@ fn contract() -> Contract {
 fn complete(report: &Report, kind: &str) {
     println!("{report}");
     assert_eq!(report.kind, kind);
-    // Every registry here that keeps leases also offers a view, and recognizes repeats.
-    let has_leases = report.passed.iter().any(|passed| passed.check == Check::Owners);
-    assert_eq!(report.passed.len(), if has_leases { ALL + VIEW + REPEATS } else { ALL });
-    assert_eq!(report.skipped.is_empty(), has_leases);
+    assert_eq!(report.passed.len(), ALL);
+    assert_eq!(report.skipped, []);
     assert!(report.passed.iter().all(|passed| passed.note.is_none()));
     for is_partitioned in [false, true] {
         let workers = |passed: &&n_and_i_contract::Passed| {
@@ -40,47 +31,6 @@ fn complete(report: &Report, kind: &str) {
         };
         assert_eq!(report.passed.iter().filter(workers).count(), 1);
     }
-}
-
-/// Hides the lease table, so that partitions use the legacy protocol.
-struct Places<R>(R);
-
-impl<R: Registry> Registry for Places<R> {
-    async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
-        self.0.register(request).await
-    }
-
-    fn kind(&self) -> &'static str {
-        self.0.kind()
-    }
-
-    fn keeps_places(&self) -> bool {
-        self.0.keeps_places()
-    }
-
-    async fn hand_off(
-        &self,
-        group: &Group,
-        worker: WorkerId,
-        message: HandOff,
-    ) -> Result<HandOffReply, RegistrationError> {
-        self.0.hand_off(group, worker, message).await
-    }
-
-    async fn release(&self, group: &Group, worker: WorkerId, left: Left) {
-        self.0.release(group, worker, left).await;
-    }
-}
-
-#[test]
-#[ignore = "long run in real time"]
-fn the_memory_and_redis_registries_keep_the_contract_of_the_legacy_protocol() {
-    let shared = MemoryRegistry::new();
-    let report = block_on(contract().check(Threads, async || Places(shared.clone())));
-    complete(&report.unwrap(), "memory");
-    let server = RedisServer::start();
-    let connect = async || Places(RedisRegistry::from_client(server.client()));
-    complete(&block_on(contract().check(Threads, connect)).unwrap(), "redis");
 }
 
 #[test]
