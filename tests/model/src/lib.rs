@@ -33,5 +33,5 @@ pub use action::{Action, Fate, ServerFault};
 pub use leases::{LeasedPartitions, check_leases};
 pub use model::LeaseModel;
 pub use report::{check, counterexample};
-pub use setup::{BrokenRule, Fault, PARTITIONS, Setup};
+pub use setup::{BrokenRule, Fault, LISTED_TASKS, Setup};
 pub use world::World;

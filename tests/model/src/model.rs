@@ -39,8 +39,8 @@ impl LeaseModel {
     pub const RESTORED: &str = "three intervals after the change shows all is owned again";
     /// A connection reset pauses no worker, because the worker can safely repeat its registration.
     pub const UNINTERRUPTED: &str = "a reset connection pauses no worker";
-    /// With partitions, in some run a worker keeps working while its pair changes. This shows that
-    /// the safety checks cover that case.
+    /// With listed tasks, in some run a worker keeps working while its pair changes. This shows
+    /// that the safety checks cover that case.
     pub const NARROWED: &str = "a worker owns what two intervals have in common";
 
     /// Returns the initial state: a group that has settled without faults, and with no rule broken.
@@ -105,7 +105,7 @@ impl Model for LeaseModel {
                 late && owned(&model.setup, world).count() == model.setup.gaps.len()
             }),
             Property::sometimes(Self::NARROWED, |model: &Self, world: &World| {
-                model.setup.partitions.is_none()
+                model.setup.listed_tasks.is_none()
                     || owned(&model.setup, world).any(|(worker, _)| worker.pair().is_none())
             }),
         ]

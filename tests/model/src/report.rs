@@ -25,7 +25,8 @@ type Steps = Vec<(World, Option<Action>)>;
 /// property that some state must have, such as [`LeaseModel::SERVED`].
 pub fn check(setup: Setup) -> usize {
     let started = Instant::now();
-    let name = format!("{}, {}", setup.name, setup.terms());
+    let work = if setup.listed_tasks.is_some() { "listed tasks" } else { "equal pairs" };
+    let name = format!("{}, {work}", setup.name);
     let checker = LeaseModel { setup }.checker().threads(THREADS).spawn_dfs().join();
     for (property, path) in checker.discoveries() {
         let failed = checker.model().property(property).expectation.discovery_is_failure();

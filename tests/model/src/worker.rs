@@ -218,7 +218,7 @@ impl Worker {
             self.first_token = self.first_token.or(self.handed.map(|handed| handed.token));
         }
         let handed = lease.and_then(|lease| {
-            let tasks = Tasks::of(served(setup, lease.share), setup.partitions)?;
+            let tasks = Tasks::of(served(setup, lease.share), setup.listed_tasks)?;
             Some(Fence { tasks, token: self.first_token.unwrap_or(lease.stage) })
         });
         let is_live = before.is_some_and(|before| now < self.when(before.ends));

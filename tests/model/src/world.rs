@@ -63,7 +63,7 @@ impl World {
     pub(crate) fn empty(setup: &Setup) -> Self {
         Self {
             now: 0,
-            server: Server::new(setup.terms()),
+            server: Server::new(),
             workers: vec![None; setup.gaps.len()],
             messages: Vec::new(),
             drains: Vec::new(),

@@ -1,7 +1,7 @@
 //! The check can fail: each rule left out by the model is missed, with the fewest faults
 //! that show it. With `--nocapture` the shortest path to the damage is printed.
 
-use n_and_i_model::{BrokenRule, Fault, LeaseModel, PARTITIONS, Setup, counterexample};
+use n_and_i_model::{BrokenRule, Fault, LISTED_TASKS, LeaseModel, Setup, counterexample};
 
 /// The rule is missed with the faults of the setup, though not with fewer, and with the rule
 /// kept there is nothing to find.
@@ -22,8 +22,8 @@ fn with_fault_budget(budget: u8, faults: &[Fault]) -> Setup {
     Setup { starts: 0, intervals: 2, aftermath: 1, ..setup }
 }
 
-fn partitioned(setup: Setup) -> Setup {
-    Setup { partitions: Some(PARTITIONS), ..setup }
+fn with_listed_tasks(setup: Setup) -> Setup {
+    Setup { listed_tasks: Some(LISTED_TASKS), ..setup }
 }
 
 /// Somebody crashes, and the others are watched until all is owned again.
@@ -39,7 +39,7 @@ fn one_more() -> Setup {
 #[test]
 #[ignore = "exhaustive model"]
 fn rule_2_ignoring_the_older_pair_gives_two_owners() {
-    for setup in [one_crash(), partitioned(one_crash())] {
+    for setup in [one_crash(), with_listed_tasks(one_crash())] {
         missed(setup, BrokenRule::ServeNewest, LeaseModel::EXCLUSIVE);
     }
 }
@@ -48,13 +48,13 @@ fn rule_2_ignoring_the_older_pair_gives_two_owners() {
 #[ignore = "exhaustive model"]
 fn rule_2_ignoring_the_newer_pair_breaks_exclusivity() {
     missed(one_crash(), BrokenRule::ServePrevious, LeaseModel::EXCLUSIVE);
-    missed(partitioned(one_more()), BrokenRule::ServePrevious, LeaseModel::DRAINED);
+    missed(with_listed_tasks(one_more()), BrokenRule::ServePrevious, LeaseModel::DRAINED);
 }
 
 #[test]
 #[ignore = "exhaustive model"]
 fn keeping_the_token_of_the_first_lease_breaks_fencing() {
-    for setup in [one_crash(), partitioned(one_crash())] {
+    for setup in [one_crash(), with_listed_tasks(one_crash())] {
         missed(setup, BrokenRule::StaleToken, LeaseModel::FENCED);
     }
 }
@@ -124,7 +124,7 @@ fn working_past_the_drain_deadline_overlaps_the_next_owner() {
     // The first turn is little more than the gap from the start of the interval.
     (setup.gaps, setup.delays) = (vec![0.3; 3], vec![100, 200]);
     let longer = Setup { aftermath: 2, ..setup.clone() };
-    for setup in [setup, partitioned(longer)] {
+    for setup in [setup, with_listed_tasks(longer)] {
         missed(setup, BrokenRule::LongDrain, LeaseModel::DRAINED);
     }
 }
@@ -132,7 +132,7 @@ fn working_past_the_drain_deadline_overlaps_the_next_owner() {
 #[test]
 #[ignore = "exhaustive model"]
 fn draining_until_the_deadline_of_the_new_lease_overlaps_the_next_owner() {
-    missed(partitioned(one_more()), BrokenRule::NewDrain, LeaseModel::DRAINED);
+    missed(with_listed_tasks(one_more()), BrokenRule::NewDrain, LeaseModel::DRAINED);
 }
 
 #[test]

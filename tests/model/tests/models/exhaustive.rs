@@ -1,29 +1,29 @@
-//! Every state of small groups with a few faults, which share by pairs or by partitions.
-//! `MODEL=large` walks through larger ones, which wants `--release`. With `--nocapture` the numbers
-//! of states are printed.
+//! Every state of small groups with a few faults, which share by pairs. `MODEL=large` walks through
+//! larger ones, which wants `--release`. With `--nocapture` the numbers of states are printed.
 
-use n_and_i_model::{Fault, PARTITIONS, Setup, check};
+use n_and_i_model::{Fault, LISTED_TASKS, Setup, check};
 
 /// Whether the larger setups were asked for.
 fn is_large() -> bool {
     std::env::var("MODEL").is_ok_and(|size| size == "large")
 }
 
-/// The least number of states that a search must visit, for each way of sharing.
+/// The least number of states that a search must visit, without and with
+/// [`Setup::listed_tasks`].
 #[derive(Clone, Copy)]
 struct MinStates {
     pairs: usize,
-    partitions: usize,
+    listed: usize,
 }
 
-/// At least this many states for each way of sharing: fewer would mean that something is not tried
-/// any more.
-fn check_at_least(MinStates { pairs, partitions }: MinStates, setup: &Setup) {
+/// Checks the setup without and with listed tasks. Fewer states than expected would mean that
+/// something is not tried any more.
+fn check_at_least(MinStates { pairs, listed }: MinStates, setup: &Setup) {
     assert!(check(setup.clone()) >= pairs);
-    assert!(check(Setup { partitions: Some(PARTITIONS), ..setup.clone() }) >= partitions);
+    assert!(check(Setup { listed_tasks: Some(LISTED_TASKS), ..setup.clone() }) >= listed);
 }
 
-/// Checks workers that send no idempotency key, and then pairs that do. Those have fewer states,
+/// Checks workers that send no idempotency key, and then workers that do. Those have fewer states,
 /// because a repeat makes up for a lost message.
 fn check_min_states_without_and_with_keys(
     without_keys: MinStates,
@@ -39,14 +39,14 @@ fn check_min_states_without_and_with_keys(
 fn a_stable_group_is_safe_under_any_two_faults() {
     let mut setup = Setup::new("settled, any two faults", 2, &Fault::ALL);
     if is_large() {
-        let without_keys = MinStates { pairs: 5_800_000, partitions: 4_000_000 };
+        let without_keys = MinStates { pairs: 5_800_000, listed: 4_000_000 };
         let with_keys = 640_000;
         return check_min_states_without_and_with_keys(without_keys, with_keys, &setup);
     }
     (setup.starts_every, setup.delays) = (200, vec![200, 450, 1_250]);
     setup.steps = vec![-1_000, -50, 50, 300];
     (setup.intervals, setup.aftermath) = (2, 3);
-    let without_keys = MinStates { pairs: 695_000, partitions: 465_000 };
+    let without_keys = MinStates { pairs: 695_000, listed: 465_000 };
     let with_keys = 640_000;
     check_min_states_without_and_with_keys(without_keys, with_keys, &setup);
 }
@@ -62,7 +62,7 @@ fn a_join_is_safe_under_any_fault() {
         (setup.delays, setup.steps) = (vec![300, 1_000, 1_250], vec![-300, 50, 300]);
         (setup.intervals, setup.aftermath) = (2, 3);
     }
-    let without_keys = MinStates { pairs: 195_000, partitions: 148_000 };
+    let without_keys = MinStates { pairs: 195_000, listed: 148_000 };
     let with_keys = 175_000;
     check_min_states_without_and_with_keys(without_keys, with_keys, &setup);
 }
@@ -79,7 +79,7 @@ fn a_join_that_changes_every_assignment_is_safe_under_two_faults() {
         setup.delays = vec![300, 450, 1_000, 1_250];
         setup.faults.extend([Fault::LostReply, Fault::LoseOpen, Fault::Leave]);
     }
-    check_at_least(MinStates { pairs: 590_000, partitions: 525_000 }, &setup);
+    check_at_least(MinStates { pairs: 590_000, listed: 525_000 }, &setup);
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn workers_that_start_a_new_group_together_never_own_the_same_task() {
         (setup.faults, setup.starts_every) = (Fault::ALL.to_vec(), 250);
         setup.delays = vec![300, 1_000, 1_250];
     }
-    check_at_least(MinStates { pairs: 280_000, partitions: 250_000 }, &setup);
+    check_at_least(MinStates { pairs: 280_000, listed: 250_000 }, &setup);
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn every_task_is_owned_again_after_joins_leaves_and_crashes() {
     if is_large() {
         (setup.starts, setup.starts_every) = (2, 100);
     }
-    check_at_least(MinStates { pairs: 26_000, partitions: 26_000 }, &setup);
+    check_at_least(MinStates { pairs: 26_000, listed: 26_000 }, &setup);
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn workers_with_different_gaps_are_safe_under_slow_messages() {
     } else {
         setup.intervals = 2;
     }
-    check_at_least(MinStates { pairs: 270_000, partitions: 240_000 }, &setup);
+    check_at_least(MinStates { pairs: 270_000, listed: 240_000 }, &setup);
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn a_group_is_safe_if_the_server_loses_data_three_times() {
     } else {
         setup.intervals = 2;
     }
-    check_at_least(MinStates { pairs: 120_000, partitions: 21_000 }, &setup);
+    check_at_least(MinStates { pairs: 120_000, listed: 21_000 }, &setup);
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn a_group_is_safe_if_the_server_clock_steps_twice() {
         (setup.steps, setup.delays) = (vec![-300, -50, 50, 300], vec![450, 1_250]);
         (setup.intervals, setup.aftermath) = (2, 3);
     }
-    check_at_least(MinStates { pairs: 140_000, partitions: 130_000 }, &setup);
+    check_at_least(MinStates { pairs: 140_000, listed: 130_000 }, &setup);
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn two_workers_never_own_the_same_task_under_any_two_faults() {
     if !is_large() {
         (setup.name, setup.budget) = ("two workers, any two faults", 2);
     }
-    let without_keys = MinStates { pairs: 430_000, partitions: 300_000 };
+    let without_keys = MinStates { pairs: 430_000, listed: 300_000 };
     let with_keys = 370_000;
     check_min_states_without_and_with_keys(without_keys, with_keys, &setup);
 }
@@ -179,7 +179,7 @@ fn a_hand_off_is_safe_under_any_other_fault() {
         (setup.delays, setup.steps) = (vec![300, 1_250], vec![-300, 50, 300]);
         setup.intervals = 2;
     }
-    check_at_least(MinStates { pairs: 750_000, partitions: 600_000 }, &setup);
+    check_at_least(MinStates { pairs: 750_000, listed: 600_000 }, &setup);
 }
 
 /// The delays let a first copy arrive after its repeat, before or after the next worker's turn.
@@ -192,13 +192,14 @@ fn three_connection_resets_pause_no_worker() {
     assert!(check(setup) >= 7_000);
 }
 
-/// The first worker is a released one. The delays also carry a first copy into the next interval.
+/// The first worker sends no idempotency key. The delays also carry a first copy into the next
+/// interval.
 #[test]
 #[ignore = "exhaustive model"]
 fn repeated_registrations_are_safe_under_data_loss_and_clock_steps() {
     let faults =
         [Fault::Reset, Fault::LoseOpen, Fault::LoseGuard, Fault::RollBack, Fault::ClockStep];
-    let mut setup = Setup::new("repeats, a released worker, server faults", 3, &faults);
+    let mut setup = Setup::new("repeats, a worker without a key, server faults", 3, &faults);
     (setup.without_key, setup.starts, setup.intervals) = (1, 0, 1);
     (setup.delays, setup.steps) = (vec![250, 750], vec![-300, 300]);
     setup.lost_writes = 2;

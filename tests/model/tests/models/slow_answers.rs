@@ -35,11 +35,11 @@ fn follow(setup: Setup, plan: &[(u64, Action)]) {
 fn group(
     gaps: Vec<f64>,
     running: usize,
-    partitions: Option<i32>,
+    listed_tasks: Option<u64>,
     [delay, step]: [u64; 2],
 ) -> Setup {
     let mut setup = Setup::new("a slow answer hides a step", 5, &Fault::ALL);
-    (setup.gaps, setup.running, setup.partitions) = (gaps, running, partitions);
+    (setup.gaps, setup.running, setup.listed_tasks) = (gaps, running, listed_tasks);
     (setup.delays, setup.steps) = (vec![delay], vec![step.cast_signed()]);
     (setup.starts, setup.intervals) = (0, 3);
     setup
@@ -50,15 +50,13 @@ fn group(
 fn no_task_has_two_owners_if_a_slow_registration_masks_a_server_clock_jump() {
     for (count, gap, delay, step) in [(12, 0.15, 148, 185), (10, 0.3, 298, 372), (8, 0.4, 398, 490)]
     {
-        for partitions in 12..=64 {
-            let setup = group(vec![gap; count], count, Some(partitions), [delay, step]);
-            let plan = [
-                (0, Action::Crash(count / 2)),
-                (1_000, Action::Send(0, Fate::RequestLate(delay))),
-                (2_000, Action::Server(ServerFault::Step(step.cast_signed()))),
-            ];
-            follow(setup, &plan);
-        }
+        let setup = group(vec![gap; count], count, Some(64), [delay, step]);
+        let plan = [
+            (0, Action::Crash(count / 2)),
+            (1_000, Action::Send(0, Fate::RequestLate(delay))),
+            (2_000, Action::Server(ServerFault::Step(step.cast_signed()))),
+        ];
+        follow(setup, &plan);
     }
 }
 
@@ -67,10 +65,10 @@ fn no_task_has_two_owners_if_a_slow_registration_masks_a_server_clock_jump() {
 #[test]
 fn no_task_has_two_owners_if_a_slow_hand_off_request_masks_a_server_clock_jump() {
     for count in [4, 8] {
-        for partitions in (12..=64).map(Some).chain([None]) {
+        for listed_tasks in [Some(64), None] {
             let delay = 240;
             let step = 275;
-            let setup = group(vec![0.15; count + 1], count, partitions, [delay, step]);
+            let setup = group(vec![0.15; count + 1], count, listed_tasks, [delay, step]);
             let setup = Setup { starts: 1, starts_every: 10, standby: 1_500, ..setup };
             let plan = [
                 (0, Action::Crash(count / 2)),
