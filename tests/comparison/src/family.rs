@@ -35,8 +35,7 @@ impl<E> Family<E> {
 pub(crate) fn measure(families: &[Family<impl Environment>], seed: u64, filter: &str) {
     for family in families.iter().filter(|family| family.name.contains(filter)) {
         // Seed by name, so that neither a filter nor a new family changes the other families.
-        let mix = |hash: u64, byte| hash.wrapping_mul(31).wrapping_add(u64::from(byte));
-        let mut seeds = Random::seed_from_u64(family.name.bytes().fold(seed, mix));
+        let mut seeds = Random::seed_from_u64(digest(seed, &family.name));
         for number in 0..family.size {
             let mut random = Random::from_rng(&mut seeds);
             let environment = (family.generate)(&mut random);
@@ -47,6 +46,12 @@ pub(crate) fn measure(families: &[Family<impl Environment>], seed: u64, filter: 
             }
         }
     }
+}
+
+/// Mixes `text` into a hash. Unlike the standard library's hashers, this gives the same result with
+/// every compiler.
+pub(crate) fn digest(hash: u64, text: &str) -> u64 {
+    text.bytes().fold(hash, |hash, byte| hash.wrapping_mul(31).wrapping_add(u64::from(byte)))
 }
 
 pub(crate) fn pick<T: Copy>(random: &mut Random, choices: &[T]) -> T {

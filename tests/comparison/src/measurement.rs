@@ -1,4 +1,4 @@
-//! The results of a run, and the lines in which they pass from one build to another.
+//! The results of a run, and the lines in which they are printed.
 
 use std::fmt;
 use std::str::FromStr;

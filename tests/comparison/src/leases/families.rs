@@ -13,7 +13,7 @@ pub(crate) fn families() -> Vec<Family<Deployment>> {
     known_cases().into_iter().chain(generated()).collect()
 }
 
-/// Cases in which a release has lost work. Each is a family, so that no mean can hide it.
+/// Cases in which a change once lost work. Each is a family, so that no mean can hide it.
 fn known_cases() -> Vec<Family<Deployment>> {
     vec![
         Family::new("leases/case/ten-groups-share-a-store", 4, |_| Deployment {

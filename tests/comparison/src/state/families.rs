@@ -20,7 +20,7 @@ pub(crate) fn families() -> Vec<Family<Service>> {
     known_cases().into_iter().chain(grid()).chain(generated()).collect()
 }
 
-/// Cases in which a release has lost work. Each is a family, so that no mean can hide it.
+/// Cases in which a change once lost work. Each is a family, so that no mean can hide it.
 fn known_cases() -> Vec<Family<Service>> {
     vec![
         Family::new("state/case/cold-reads-beside-updates", 1, |_| {
