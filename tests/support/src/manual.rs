@@ -27,32 +27,6 @@ pub const INTERVAL: Duration = Duration::from_secs(10);
 /// intervals later, minus the allowance for clock drift.
 pub const DRAINED: Instant = Instant::from_nanos(39_437_500_000);
 
-/// The protocol by which a worker shares partitions. It makes no difference to pairs.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Protocol {
-    /// The lease table.
-    Current,
-    /// The deprecated protocol on top of counters, which runs on the driver of pairs.
-    Legacy,
-}
-
-impl Protocol {
-    /// Returns a new link to `server` that serves partitions through this protocol.
-    pub fn link(self, server: &Server) -> Link {
-        match self {
-            Self::Current => server.link(),
-            Self::Legacy => server.link().legacy(),
-        }
-    }
-
-    /// Yields each protocol and prints it, so that the output of a failed test names it.
-    pub fn both() -> impl Iterator<Item = Self> {
-        [Self::Current, Self::Legacy]
-            .into_iter()
-            .inspect(|protocol| println!("protocol: {protocol:?}"))
-    }
-}
-
 /// Returns a group with pairs.
 pub fn config() -> Config {
     let config = Config::new("virtual", INTERVAL).unwrap().with_prefix("p:").unwrap();
@@ -66,13 +40,13 @@ pub fn partitioned() -> Config<Partitions> {
 
 /// Starts a worker with pairs, alone on a new server. Its driver has not been polled yet.
 pub fn start() -> (Time, Link, Driver, Peers) {
-    start_with(config(), Protocol::Current)
+    start_with(config())
 }
 
 /// Like [`start`], with any configuration.
-pub fn start_with<S>(config: Config<S>, protocol: Protocol) -> (Time, Link, Driver, Peers<S>) {
+pub fn start_with<S>(config: Config<S>) -> (Time, Link, Driver, Peers<S>) {
     let time = Time::default();
-    let registry = protocol.link(&Server::on(time.clone()));
+    let registry = Server::on(time.clone()).link();
     let (peers, driver) = discover(registry.clone(), time.clone(), config);
     let driver = Driver::of(&time, driver);
     (time, registry, driver, peers)

@@ -102,18 +102,6 @@ fn groups_that_have_expired_are_forgotten_when_another_begins() {
     }
 }
 
-#[test]
-fn a_group_that_has_expired_can_change_between_pairs_and_the_legacy_protocol() {
-    let (registry, clock) = registry();
-    let (pairs, legacy) = (config("a"), config("a").with_partitions(4).unwrap());
-    for (seconds, group) in [(1000, pairs.group()), (1100, legacy.group()), (1200, pairs.group())] {
-        clock.store(seconds, Ordering::Relaxed);
-        let request = Request::new(group, Stamp::from_u128(seconds.into()), None);
-        let reply = block_on(registry.register(request)).unwrap().reply;
-        assert_eq!(reply.is_kept, group.partitions().is_some(), "at {seconds}");
-    }
-}
-
 /// Returns whether a standby with the configuration `successor` gets the place of a lone worker,
 /// which has released it this many seconds after its announcement.
 fn gets_place(successor: &Config, seconds: u64) -> bool {

@@ -8,9 +8,7 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use n_and_i::{Instant, Runtime, discover};
-use n_and_i_test_support::manual::{
-    Driver, INTERVAL, Loop, Protocol, Time, partitioned, start, start_with,
-};
+use n_and_i_test_support::manual::{Driver, INTERVAL, Loop, Time, partitioned, start, start_with};
 use n_and_i_test_support::{Fault, Log, Server};
 
 /// The manual clock, which panics at every reading while it is broken.
@@ -88,14 +86,12 @@ fn a_loop_over_next_can_tell_a_panic_from_a_shutdown() {
 
 #[test]
 fn a_panic_in_a_request_for_partitions_is_not_a_clean_stop() {
-    for protocol in Protocol::both() {
-        let (_time, registry, mut driver, peers) = start_with(partitioned(), protocol);
-        driver.run(3 * INTERVAL);
-        assert!(!peers.has_panicked());
-        registry.plan([Fault::PanicLate(INTERVAL / 100)]);
-        catch_unwind(AssertUnwindSafe(|| driver.run(2 * INTERVAL))).expect_err("the driver panics");
-        assert!(peers.has_panicked());
-    }
+    let (_time, registry, mut driver, peers) = start_with(partitioned());
+    driver.run(3 * INTERVAL);
+    assert!(!peers.has_panicked());
+    registry.plan([Fault::PanicLate(INTERVAL / 100)]);
+    catch_unwind(AssertUnwindSafe(|| driver.run(2 * INTERVAL))).expect_err("the driver panics");
+    assert!(peers.has_panicked());
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::task::{Context, Wake, Waker};
 use n_and_i::{Config, discover};
 use n_and_i_test_support::Fault;
 use n_and_i_test_support::manual::{
-    Driver, INTERVAL, Protocol, change, config, partitioned, stop_with_hand_off,
+    Driver, INTERVAL, change, config, partitioned, stop_with_hand_off,
 };
 
 use crate::{
@@ -18,10 +18,9 @@ use crate::{
 #[test]
 fn dropping_the_driver_at_any_point_resets_the_gauges() {
     /// Up to the first lease, through a change of membership, an expiry and into the next lease.
-    fn drop_at<S>(step: u32, config: Config<S>, protocol: Protocol) {
-        let (numbers, time, registry, mut driver, _peers) = recorded(config.clone(), protocol);
-        let (_other_peers, other) =
-            discover(protocol.link(registry.server()), time.clone(), config);
+    fn drop_at<S>(step: u32, config: Config<S>) {
+        let (numbers, time, registry, mut driver, _peers) = recorded(config.clone());
+        let (_other_peers, other) = discover(registry.server().link(), time.clone(), config);
         let mut other = Driver::of(&time, other);
         let delays = || (0..4).map(|_| Fault::Delay(INTERVAL / 16));
         registry.plan(delays().chain([Fault::Hang, Fault::LoseAnswer]).chain(delays()));
@@ -41,10 +40,8 @@ fn dropping_the_driver_at_any_point_resets_the_gauges() {
         assert_eq!(ended + u64::from(uses_leases), made, "step {step}: each has one outcome");
     }
     for step in 0..80 {
-        drop_at(step, config(), Protocol::Current);
-        for protocol in Protocol::both() {
-            drop_at(step, partitioned(), protocol);
-        }
+        drop_at(step, config());
+        drop_at(step, partitioned());
     }
 }
 
@@ -63,16 +60,14 @@ fn a_registry_that_panics_takes_the_worker_out_of_the_gauges() {
 
 #[test]
 fn a_registry_that_panics_takes_a_partitioned_worker_out_of_the_gauges() {
-    for protocol in Protocol::both() {
-        let (numbers, _time, registry, mut driver, _peers) = recorded(partitioned(), protocol);
-        driver.run(LEASED);
-        assert_is(numbers.gauge(OWNING), 1.0);
-        registry.plan([Fault::Panic]);
-        catch_unwind(AssertUnwindSafe(|| driver.run(INTERVAL))).unwrap_err();
-        assert_gone(&numbers);
-        assert_eq!(numbers.counts(STOPS), "panicked=1");
-        assert_eq!(numbers.all_counts(REGISTRATIONS)["abandoned"], 1);
-    }
+    let (numbers, _time, registry, mut driver, _peers) = recorded(partitioned());
+    driver.run(LEASED);
+    assert_is(numbers.gauge(OWNING), 1.0);
+    registry.plan([Fault::Panic]);
+    catch_unwind(AssertUnwindSafe(|| driver.run(INTERVAL))).unwrap_err();
+    assert_gone(&numbers);
+    assert_eq!(numbers.counts(STOPS), "panicked=1");
+    assert_eq!(numbers.all_counts(REGISTRATIONS)["abandoned"], 1);
 }
 
 /// Who waits for a lease to end, in a task that cannot be woken.
@@ -86,30 +81,27 @@ impl Wake for Unwakeable {
 
 #[test]
 fn a_driver_panic_between_two_leases_resets_the_gauges() {
-    for protocol in Protocol::both() {
-        let (numbers, time, registry, mut driver, mut peers) = recorded(partitioned(), protocol);
-        driver.run(LEASED);
-        let lease = change(&mut peers).lease().unwrap();
-        let mut ended = Box::pin(lease.ended());
-        let waker = Waker::from(Arc::new(Unwakeable));
-        assert!(ended.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
-        let (_other_peers, other) =
-            discover(protocol.link(registry.server()), time.clone(), partitioned());
-        let mut other = Driver::of(&time, other);
-        let rebalance = || time.pass(5 * INTERVAL, || assert!(!driver.poll() && !other.poll()));
-        catch_unwind(AssertUnwindSafe(rebalance)).unwrap_err();
-        assert_eq!(numbers.counts(CHANGES), "granted=2 starting=1");
-        assert_gone(&numbers);
-        assert_eq!(numbers.counts(STOPS), "panicked=1");
-        // The list of who waits is poisoned, and panics when one leaves it.
-        std::mem::forget(ended);
-    }
+    let (numbers, time, registry, mut driver, mut peers) = recorded(partitioned());
+    driver.run(LEASED);
+    let lease = change(&mut peers).lease().unwrap();
+    let mut ended = Box::pin(lease.ended());
+    let waker = Waker::from(Arc::new(Unwakeable));
+    assert!(ended.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+    let (_other_peers, other) = discover(registry.server().link(), time.clone(), partitioned());
+    let mut other = Driver::of(&time, other);
+    let rebalance = || time.pass(5 * INTERVAL, || assert!(!driver.poll() && !other.poll()));
+    catch_unwind(AssertUnwindSafe(rebalance)).unwrap_err();
+    assert_eq!(numbers.counts(CHANGES), "granted=2 starting=1");
+    assert_gone(&numbers);
+    assert_eq!(numbers.counts(STOPS), "panicked=1");
+    // The list of who waits is poisoned, and panics when one leaves it.
+    std::mem::forget(ended);
 }
 
 #[test]
 fn the_ownership_gauges_drop_to_zero_during_a_hand_off() {
-    for protocol in Protocol::both() {
-        let (numbers, _time, registry, mut driver, mut peers) = recorded(partitioned(), protocol);
+    fn check<S: std::fmt::Debug>(config: &Config<S>) {
+        let (numbers, _time, registry, mut driver, mut peers) = recorded(config.clone());
         driver.run(LEASED);
         assert_is(numbers.gauge(OWNING), 1.0);
         change(&mut peers);
@@ -123,4 +115,6 @@ fn the_ownership_gauges_drop_to_zero_during_a_hand_off() {
         assert_gone(&numbers);
         assert_eq!(numbers.counts(STOPS), "stopped=1");
     }
+    check(&config());
+    check(&partitioned());
 }

@@ -66,18 +66,13 @@ fn observe(scenario: impl FnOnce(&Numbers)) -> Numbers {
     numbers
 }
 
-async fn idle<S>(mut peers: Peers<S>) -> Outcome {
-    while peers.next().await.is_some() {}
-    Ok(())
-}
-
 #[test]
 fn a_rolling_update_an_outage_and_refused_workers_are_counted_as_they_are_logged() {
     fn check<S: 'static>(mut group: Workers<S>, refused: &Config<S>) {
         let numbers = observe(move |numbers| {
-            group.join_loop(idle);
+            group.join_without_jobs();
             group.pass(6 * INTERVAL);
-            group.join_loop(idle);
+            group.join_without_jobs();
             group.pass(INTERVAL / 4);
             assert_eq!(numbers.counts(HAND_OFFS), "standing-by=1");
             group.loops[0].handle.stop();
@@ -105,7 +100,6 @@ fn a_rolling_update_an_outage_and_refused_workers_are_counted_as_they_are_logged
     check(Workers::new(config()), &slower);
     let finer = config().with_partitions(5).unwrap();
     check(Workers::new(partitioned()), &finer);
-    check(Workers::legacy(partitioned()), &finer);
 }
 
 /// Runs a lone worker whose work fails, and then hangs until a shutdown drops it. Returns how many
@@ -188,10 +182,10 @@ fn moved_partitions_are_counted_by_the_reason_of_their_plan() {
         };
         let moves = |reason| numbers.all_counts(MOVES)[reason];
 
-        group.join_loop(idle);
+        group.join_without_jobs();
         pass(&mut group, 60, &[]);
         let before = moves("membership");
-        group.join_loop(idle);
+        group.join_without_jobs();
         pass(&mut group, 60, &[]);
         assert_eq!(numbers.counts(MOVES), format!("membership={}", before + 6));
 

@@ -9,7 +9,7 @@ use n_and_i::{
     discover,
 };
 use n_and_i_test_support::manual::{
-    Driver, INTERVAL, Protocol, Time, change, config, partitioned, poll_change, start, start_with,
+    Driver, INTERVAL, Time, change, config, partitioned, poll_change, start, start_with,
 };
 use n_and_i_test_support::{Fault, Link, Server};
 
@@ -95,9 +95,9 @@ fn the_same_refusal_is_logged_again_only_after_a_silence_of_ten_minutes_and_four
 #[test]
 fn a_repeated_error_is_logged_at_each_attempt_with_pairs_and_otherwise_at_powers_of_two() {
     /// Returns the attempts that are logged if the error changes at the sixth of nine.
-    fn attempts<S>(config: Config<S>, protocol: Protocol) -> Vec<u32> {
+    fn attempts<S>(config: Config<S>) -> Vec<u32> {
         let (log, _logging) = logging();
-        let (_time, registry, mut driver, _peers) = start_with(config, protocol);
+        let (_time, registry, mut driver, _peers) = start_with(config);
         let fail = |cause: &str| Fault::Fail(RegistrationError::NotExecuted(cause.into()));
         registry.plan((1..=9).map(|attempt| fail(if attempt < 6 { "down" } else { "loading" })));
         driver.run(10 * INTERVAL);
@@ -105,10 +105,8 @@ fn a_repeated_error_is_logged_at_each_attempt_with_pairs_and_otherwise_at_powers
             log.events().into_iter().filter(|event| event.message == "registration failed");
         failures.map(|event| event.fields["attempt"].parse().unwrap()).collect()
     }
-    assert_eq!(attempts(config(), Protocol::Current), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
-    for protocol in Protocol::both() {
-        assert_eq!(attempts(partitioned(), protocol), [1, 2, 4, 6, 8]);
-    }
+    assert_eq!(attempts(config()), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+    assert_eq!(attempts(partitioned()), [1, 2, 4, 6, 8]);
 }
 
 #[test]
@@ -140,7 +138,7 @@ fn a_worker_with_pairs_ends_with_an_error_if_its_registry_does_not_serve_pairs()
 }
 
 #[test]
-fn the_legacy_protocol_warns_that_it_shares_by_count_only_if_the_user_asked_for_balancing() {
+fn a_store_without_a_view_causes_warnings_only_if_the_user_asked_for_balancing() {
     let singleton = Config::singleton("virtual", INTERVAL).unwrap();
     for (config, has_asked) in [
         (partitioned(), false),
@@ -150,12 +148,13 @@ fn the_legacy_protocol_warns_that_it_shares_by_count_only_if_the_user_asked_for_
         (partitioned().with_weight(2).unwrap().without_load_balancing(), false),
     ] {
         let (log, _logging) = logging();
-        let (_time, _registry, mut driver, _peers) = start_with(config, Protocol::Legacy);
-        driver.run(LEASED);
+        let (_time, _registry, mut driver, _peers) = start_with(config);
+        driver.run(5 * INTERVAL);
         let warnings = log.take_warnings();
-        assert_eq!(warnings.len(), usize::from(has_asked), "{warnings:?}");
-        let start = "WARN shares by count group=virtual reason=no_view why=";
-        assert!(warnings.iter().all(|warning| warning.starts_with(start)), "{warnings:?}");
+        assert_eq!(!warnings.is_empty(), has_asked, "{warnings:?}");
+        let is_about_the_view =
+            |warning: &String| warning.contains("no view") || warning.contains("no_view");
+        assert!(warnings.iter().all(is_about_the_view), "{warnings:?}");
     }
 }
 
@@ -182,7 +181,7 @@ fn an_unread_lease_is_reported_after_a_minute_or_two_intervals_if_that_is_longer
     for (seconds, limit_seconds) in [(10, 60), (100, 200)] {
         let (log, _logging) = logging();
         let config = Config::new("feeds", Duration::from_secs(seconds)).unwrap();
-        let (_time, _registry, mut driver, _peers) = start_with(config, Protocol::Current);
+        let (_time, _registry, mut driver, _peers) = start_with(config);
         // The lease comes after two and a half intervals.
         driver.run(Duration::from_secs(seconds * 5 / 2 + limit_seconds - 1));
         assert_eq!(log.count("lease is not read"), 0);

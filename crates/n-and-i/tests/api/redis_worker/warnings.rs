@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use n_and_i::Config;
 use n_and_i_test_support::Log;
-use n_and_i_test_support::manual::{Protocol, start_with};
+use n_and_i_test_support::manual::start_with;
 
 use super::{INTERVAL, Scene, config};
 
@@ -33,7 +33,7 @@ fn a_slip_in_the_settings_causes_the_same_warning_as_with_the_driver() {
 
         let log = Log::default();
         let _logging = tracing::subscriber::set_default(log.clone());
-        let (_time, _registry, mut driver, _peers) = start_with(config, Protocol::Current);
+        let (_time, _registry, mut driver, _peers) = start_with(config);
         driver.poll();
         let warnings = log.events().into_iter().filter(|event| event.level <= tracing::Level::WARN);
         assert_eq!(warnings.map(|event| event.message).collect::<Vec<_>>(), problems);

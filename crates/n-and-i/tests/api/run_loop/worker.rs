@@ -4,9 +4,9 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use n_and_i::{Config, Lease, Peers};
+use n_and_i::{Lease, Peers};
 use n_and_i_test_support::manual::{
-    Driver, INTERVAL, Loop, Outcome, Protocol, Time, config, on_stall, poll_change, start_with,
+    Driver, INTERVAL, Loop, Outcome, Time, on_stall, poll_change, start,
 };
 use n_and_i_test_support::{Fault, Link};
 
@@ -58,42 +58,24 @@ impl Worker {
         W: Fn(Time, Lease) -> F + 'static,
         F: Future<Output = Outcome> + 'static,
     {
-        Self::start_with(config(), Protocol::Current, then)
-    }
-
-    /// Like `start`, in a group with this configuration.
-    pub(crate) fn start_with<S: 'static, W, F>(
-        config: Config<S>,
-        protocol: Protocol,
-        then: W,
-    ) -> Self
-    where
-        W: Fn(Time, Lease<S>) -> F + 'static,
-        F: Future<Output = Outcome> + 'static,
-    {
         let changes_read = 0;
-        Self::start_late(config, protocol, changes_read, then)
+        Self::start_late(changes_read, then)
     }
 
-    /// Like `start_with`, with a loop that begins after `read` changes were read.
-    pub(crate) fn start_late<S: 'static, W, F>(
-        config: Config<S>,
-        protocol: Protocol,
-        read: usize,
-        then: W,
-    ) -> Self
+    /// Like `start`, with a loop that begins after `read` changes were read.
+    pub(crate) fn start_late<W, F>(read: usize, then: W) -> Self
     where
-        W: Fn(Time, Lease<S>) -> F + 'static,
+        W: Fn(Time, Lease) -> F + 'static,
         F: Future<Output = Outcome> + 'static,
     {
-        let (time, registry, mut driver, mut peers) = start_with(config, protocol);
+        let (time, registry, mut driver, mut peers) = start();
         for _ in 0..read {
             wait_for_change(&mut driver, &mut peers);
         }
         let handle = peers.handle();
         let log = Log { time: time.clone(), lines: Arc::default() };
         let (notes, clock) = (log.clone(), time.clone());
-        let running = peers.run(move |lease: Lease<S>| {
+        let running = peers.run(move |lease: Lease| {
             let owned = lease.to_string();
             notes.note(format!("start {owned}"));
             let (log, then) = (notes.clone(), then(clock.clone(), lease));
@@ -158,14 +140,14 @@ impl Worker {
     }
 }
 
-fn wait_for_change<S>(driver: &mut Driver, peers: &mut Peers<S>) {
+fn wait_for_change(driver: &mut Driver, peers: &mut Peers) {
     while poll_change(peers).is_pending() {
         driver.run(INTERVAL / 8);
     }
 }
 
 /// Goes on until it is told to end, and then for that many intervals.
-pub(crate) fn drain_for_intervals<S: 'static>(drain: f64) -> impl Fn(Time, Lease<S>) -> Work {
+pub(crate) fn drain_for_intervals(drain: f64) -> impl Fn(Time, Lease) -> Work {
     move |time, lease| {
         Box::pin(async move {
             lease.ended().await;

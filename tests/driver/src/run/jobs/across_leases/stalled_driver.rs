@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use n_and_i::discover;
-use n_and_i_test_support::manual::{Driver, Loop, Protocol, on_stall, partitioned, start_with};
+use n_and_i_test_support::manual::{Driver, Loop, on_stall, partitioned, start_with};
 use n_and_i_test_support::{Fault, Log};
 
 use super::{DONE, SECOND, one_key_each, options};
@@ -13,7 +13,7 @@ use super::{DONE, SECOND, one_key_each, options};
 /// are in each list, and their jobs cannot start.
 #[test]
 fn jobs_that_cannot_start_cause_no_early_load() {
-    let (time, link, driver, peers) = start_with(partitioned(), Protocol::Current);
+    let (time, link, driver, peers) = start_with(partitioned());
     let (loads, jobs) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(0)));
     let mut worker = Loop::new(driver, peers.handle(), {
         let (loads, jobs) = (Rc::clone(&loads), Rc::clone(&jobs));
@@ -53,7 +53,7 @@ fn jobs_that_cannot_start_cause_no_early_load() {
 /// worker has lost nothing, so its pass goes on under a new lease.
 #[test]
 fn a_cancelled_job_starts_again_in_the_same_pass() {
-    let (time, link, driver, peers) = start_with(partitioned(), Protocol::Current);
+    let (time, link, driver, peers) = start_with(partitioned());
     let started = Rc::new(RefCell::new(Vec::new()));
     let mut worker = Loop::new(driver, peers.handle(), {
         let (time, started) = (time.clone(), Rc::clone(&started));
