@@ -1,5 +1,6 @@
 //! Takes snapshots of a group from either store.
 
+mod echo;
 mod postgres;
 mod redis;
 mod server;

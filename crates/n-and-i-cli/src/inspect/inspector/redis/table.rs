@@ -7,6 +7,7 @@ use n_and_i::{Group, RegistrationError};
 use redis::aio::MultiplexedConnection;
 use redis::{ErrorKind, RedisError, RedisResult, ServerErrorKind, cmd};
 
+use crate::inspect::inspector::echo;
 use crate::inspect::inspector::trial::{is_denial, is_server_error};
 use crate::inspect::partitions::{AnswerNumbers, Leases, Silence};
 
@@ -79,7 +80,7 @@ impl Client for Eval<'_> {
     ) -> Result<Answer, RegistrationError> {
         let mut eval = cmd("EVAL");
         eval.arg(call.script.text).arg(1).arg(&call.key).arg(&call.arguments);
-        let page: String = eval.query_async(self.connection).await.map_err(|error| {
+        let page = echo::query(self.connection, eval).await.map_err(|error| {
             RegistrationError::Unknown(self.error.insert(error).to_string().into())
         })?;
         self.numbers.extend(scripts::answer_numbers(&page));
