@@ -33,9 +33,7 @@ const LAST: &str =
 const NO_ROOM: &str = "cannot be drained, because the other workers' partition limits would leave \
     some partitions without an owner. Start another worker first, or use --force";
 const IGNORED: &str = "renews its lease but ignores the command. If the group has moved, \
-    run the command at its new location. If the worker runs an early build of n-and-i 0.1.0, \
-    stop or upgrade the worker instead. See docs/operations/reconfiguring.md and \
-    docs/operations/upgrading.md";
+    run the command at its new location. See docs/operations/reconfiguring.md";
 const PENDING: &str = "has not obeyed yet";
 const GONE: &str = "has left the group or was evicted before it obeyed";
 const OVERRIDDEN: &str = "has since received the opposite command";

@@ -1,4 +1,4 @@
-//! Groups that use pairs. Legacy partitions build on the same counters.
+//! Groups that use pairs.
 
 mod analysis;
 pub(super) mod counters;

@@ -135,7 +135,7 @@ impl Leases {
                 } else {
                     (self.now() / 1000).checked_sub(granted_millis(worker))
                 },
-                partitions: Some(list(&worker.partitions)),
+                partitions: list(&worker.partitions),
                 is_spare: !is_drained(worker)
                     && self
                         .planned(worker.id)

@@ -3,14 +3,13 @@
 --   the server time in microseconds
 --   the guard's value: '' if absent, nil if unreadable
 --   the latest intervals, each followed by its counter
---   the workers of a legacy group: slot, first interval in that slot, and name
 --   the names of the standbys
 --   the parameters of refused workers
 --   the keys without a TTL
 --   the checks that were skipped
 --   1 if the group has a lease table, otherwise 0
 local key, tag = KEYS[1], string.sub(KEYS[1], 1, -6)
-local counters, workers, waiting, strangers, lasting, unchecked, is_table = {}, {}, {}, {}, {}, {}, false
+local counters, waiting, strangers, lasting, unchecked, is_table = {}, {}, {}, {}, {}, false
 
 local function note(what, answer)
   local text = what .. ': ' .. answer.err
@@ -58,32 +57,13 @@ elseif guard then
       waiting[#waiting + 1] = name
     end
   end
-  -- Released versions keep all announcements in one hash.
-  for _, name in ipairs({ 'refused', 'places' }) do
-    for _, said in ipairs(ask('HGETALL', tag .. name) or {}) do
-      local last, terms = string.match(said, name == 'refused' and '^(%d+) (%d.*) %S+$' or '^(%d+) refused (%d.*) %S+$')
-      if last and now - last < 2 * (length + tonumber(string.sub(terms, 1, 10)) * 1000) then
-        strangers[#strangers + 1] = terms
-      end
-      local since, waits = string.match(said, '^(%d+) waits %d+ (%S+)$')
-      if since and now - since < length / 4 then
-        waiting[#waiting + 1] = waits
-      end
+  for _, said in ipairs(ask('HGETALL', tag .. 'refused') or {}) do
+    local last, terms = string.match(said, '^(%d+) (%d.*) %S+$')
+    if last and now - last < 2 * (length + tonumber(string.sub(terms, 1, 10)) * 1000) then
+      strangers[#strangers + 1] = terms
     end
   end
   is_table = is_hash and ask('HGET', key, 'table')
-  local position = not is_table and string.match(guard, '^places %d+ %d+ %d+ %S+ +%d+ +%d+ +%d+ +(%d+) ')
-  local fields, all = {}, position and ask('HGETALL', key) or {}
-  for field = 1, #all, 2 do
-    fields[all[field]] = all[field + 1]
-  end
-  for field, value in pairs(fields) do
-    local place, id, since, name = string.match(field .. ' ' .. value, '^i(%d+) (%x+) (%d+) (%S+)$')
-    local at, own = string.match(id and fields['w' .. id] or '', '^(%d+) +(%d+)$')
-    if own and own == place and at + 1 >= position + 0 then
-      workers[#workers + 1] = { tonumber(place), tonumber(since), name }
-    end
-  end
   local open = length > 0 and math.floor(now / length) or 0
   for interval = math.max(open - 3, 1), is_hash and 0 or open do
     local name = tag .. string.format('%.0f', interval)
@@ -97,5 +77,4 @@ elseif guard then
 end
 
 local text = guard and string.gsub(guard, '[^%w -]', '?')
-return { now, guard == false and '' or text or false, counters, workers, waiting, strangers, lasting, unchecked,
-  is_table and 1 or 0 }
+return { now, guard == false and '' or text or false, counters, waiting, strangers, lasting, unchecked, is_table and 1 or 0 }

@@ -8,7 +8,6 @@ use n_and_i_lease_table_tests::damage::samples::REDIS_VIEW;
 use n_and_i_lease_table_tests::damage::search;
 
 use crate::inspect::analyzer::{Analyzer, trial_config};
-use crate::inspect::legacy::members::members;
 use crate::inspect::pairs::counters::Guard;
 use crate::inspect::partitions::{Leases, Silence};
 use crate::inspect::report::Report;
@@ -42,7 +41,7 @@ fn inspect_does_not_panic_on_a_damaged_lease_table_reply() {
 
 #[test]
 fn damaged_counters_are_refused_or_reported() {
-    let guards = ["counters 2 5000 9c 2 1f a0 20", "places 5000 12 1 9c 3 3 4 41 40 2 1f a0 20 2"];
+    let guards = ["counters 2 5000 9c 2 1f a0 20", "counters 2 5000 - -1 1f - 20"];
     assert!(guards.iter().all(|guard| Guard::read(guard).is_some()));
     search(|damage| {
         let Some(guard) = Guard::read(&damage.one_of(&guards)) else { return };
@@ -52,9 +51,7 @@ fn damaged_counters_are_refused_or_reported() {
         for open in [17, 20] {
             let counters: BTreeMap<_, _> = (open - 3..open).map(|at| (at, number())).collect();
             let now = open * 5_000_000;
-            let state = analyzer.analyze_counters(&mut report, now, &guard, &counters);
-            let worker = (u32::try_from(number()).unwrap_or(0), number(), "one".to_owned());
-            report.workers = members(&guard, now, state, &report.closed, vec![worker]);
+            analyzer.analyze_counters(&mut report, now, &guard, &counters);
         }
         analyzer.analyze_terms(&mut report, guard.terms(), &[]);
         analyzer.conclude(&mut report);

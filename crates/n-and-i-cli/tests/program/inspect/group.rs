@@ -4,27 +4,23 @@ use n_and_i_test_support::{RedisServer, eventually};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
+use super::scripted::{Store, Worker};
 use super::{WAYS, assert_problems, look, report, settled_report, settles, worker};
 use crate::child::Program;
 
-/// Writes the data of a group for the next minutes, so that no worker has to register in time. An
+/// Writes the data of a pairs group for the next minutes, so that no worker has to register in time. An
 /// interval lasts half a second. Counters have one of these counts in even intervals, and the other
 /// in odd ones.
-fn write_group(server: &RedisServer, partitions: Option<i32>, counts: [&str; 2]) {
+fn write_group(server: &RedisServer, counts: [&str; 2]) {
     const SCRIPT: &str = "
         local time, key = redis.call('TIME'), KEYS[1]
         local open = math.floor((time[1] * 1000 + time[2] / 1000) / 500)
-        if ARGV[1] == 'places' then
-            redis.call('HSET', key, 'group', 'places 0000000500 00012 1 c 2 2 3 9 8 2 1f a0 ' .. open .. ' 2')
-            return redis.call('PEXPIRE', key, 900000)
-        end
         redis.call('SET', key, 'counters 2 0000000500 c 2 1f a0 ' .. open, 'PX', 900000)
         for interval = open - 3, open + 1000 do
-            redis.call('SET', '{x}:' .. interval, ARGV[2 + interval % 2], 'PX', 900000)
+            redis.call('SET', '{x}:' .. interval, ARGV[1 + interval % 2], 'PX', 900000)
         end
         return 1";
-    let kind = if partitions.is_some() { "places" } else { "counters" };
-    let start = ["EVAL", SCRIPT, "1", "{x}:guard", kind];
+    let start = ["EVAL", SCRIPT, "1", "{x}:guard"];
     server.command::<u64>(&[&start[..], &counts].concat());
 }
 
@@ -78,7 +74,7 @@ fn with_pairs_the_status_line_is_derived_from_the_counters() {
         (["2", "3"], "UNKNOWN: "),
         (["0", "0"], "NOT WORKING: "),
     ] {
-        write_group(&server, None, counts);
+        write_group(&server, counts);
         let (_, text) = look(&server.url(), &[]);
         assert!(text.starts_with(start), "{text}");
         assert!(counts[0] != "0" || !text.contains("findings   none"), "{text}");
@@ -108,7 +104,7 @@ fn a_count_that_changes_in_every_second_interval_is_a_finding_if_the_server_hide
 #[test]
 fn with_pairs_owner_of_reports_the_index_of_the_owner() {
     let server = RedisServer::start();
-    write_group(&server, None, ["3", "3"]);
+    write_group(&server, ["3", "3"]);
     let seen = |task| look(&server.url(), &["--owner-of", task]);
     let (code, text) = seen("4711");
     assert!(text.starts_with("worker 1 of 3 has the task with the number 4711. "), "{text}");
@@ -116,7 +112,7 @@ fn with_pairs_owner_of_reports_the_index_of_the_owner() {
     let (code, text) = seen("-1");
     assert!(text.contains("tasks are numbered from 0 on"), "{text}");
     assert_eq!(code, Some(1));
-    write_group(&server, None, ["2", "3"]);
+    write_group(&server, ["2", "3"]);
     let (code, text) = seen("4711");
     assert!(text.starts_with("cannot tell who has the task"), "{text}");
     assert_eq!(code, Some(1));
@@ -146,7 +142,7 @@ fn owner_of_explains_why_it_cannot_find_an_owner() {
     };
     refuses(&[], no_group_status, "there is no group \"x\"");
     refuses(&["--prefix", "prod:"], no_group_status, "there is no group \"prod:x\"");
-    write_group(&server, None, ["2", "2"]);
+    write_group(&server, ["2", "2"]);
     refuses(&[], error_status, "owner-of is \"dev-00017\", must be a whole number");
     server.kill();
     refuses(&[], error_status, "it is not known which worker has the task: Redis at 127.0.0.1:");
@@ -155,7 +151,7 @@ fn owner_of_explains_why_it_cannot_find_an_owner() {
 #[test]
 fn counters_are_read_for_as_many_intervals_as_asked_for() {
     let server = RedisServer::start();
-    write_group(&server, None, ["2", "3"]);
+    write_group(&server, ["2", "3"]);
     let open = |report: &Value| report["open"]["interval"].as_u64().unwrap();
     let before = open(&report(&server.url(), &[]));
     let seen = report(&server.url(), &["--intervals", "3"]);
@@ -169,21 +165,23 @@ fn counters_are_read_for_as_many_intervals_as_asked_for() {
 
 #[test]
 fn a_read_only_user_can_inspect_a_group() {
-    let server = RedisServer::start();
+    let store = Store::Redis(RedisServer::start());
+    let Store::Redis(server) = &store else { unreachable!() };
     let rules = ["on", ">secret", "~*", "+@all", "-@write", "-@dangerous", "+info", "+client"];
     server.command::<String>(&[&["ACL", "SETUSER", "onlooker"], &rules[..]].concat());
     let url = format!("redis://onlooker:secret@127.0.0.1:{}", server.port());
-    for (partitions, _) in WAYS {
-        server.command::<String>(&["FLUSHALL"]);
-        write_group(&server, partitions, ["2", "2"]);
+    let inspect = || {
         let report = report(&url, &[]);
         // A worker would need more.
         assert_problems(&report, &["Redis refuses what workers need: "]);
-        // Redis may retain only one interval of a partitioned group, so `inspect` waits for the
-        // next.
-        assert!(report["closed"].as_array().unwrap().len() >= 2, "{report}");
-        assert!(["settled", "changing"].contains(&report["state"].as_str().unwrap()), "{report}");
-    }
+        assert_eq!(report["state"], "settled", "{report}");
+        report
+    };
+    write_group(server, ["2", "2"]);
+    assert_eq!(inspect()["closed"][1]["count"], 2);
+    store.lose_data();
+    Worker::sole_owner(&store, "", "x");
+    assert_eq!(inspect()["workers"][0]["partitions"], json!([0, 1, 2, 3]));
 }
 
 #[test]
@@ -233,7 +231,7 @@ fn watching_prints_a_line_for_each_change() {
 #[test]
 fn an_interrupted_inspect_fails_and_prints_no_report() {
     let server = RedisServer::start();
-    write_group(&server, None, ["2", "2"]);
+    write_group(&server, ["2", "2"]);
     let before = server.calls("eval");
     let arguments = ["inspect", "--name", "x", "--intervals", "1000", "--redis", &server.url()];
     let mut onlooker = Program::start(&arguments);

@@ -9,8 +9,10 @@ use serde_json::{Value, json};
 use super::scripted::{Store, Worker};
 use super::{assert_problems, look, report};
 
-/// The released version's standby script.
-const RELEASED: &str = include_str!("../../../../../tests/released/scripts/hand-off.lua");
+/// The hand-off script of the last release, whose workers can still run the legacy protocol.
+const HAND_OFF: &str = include_str!("../../../../../tests/previous/scripts/hand-off.lua");
+/// The guard key of a group with that protocol. Each line has a field, a tab and the value.
+const LEGACY_HASH: &str = include_str!("../../../../../tests/previous/keys/legacy-hash.txt");
 
 /// The state, the partitions of each worker, those that stand by, and the partitions without an
 /// owner.
@@ -223,7 +225,7 @@ fn workers_refused_for_their_config_or_version_are_reported_with_the_reason() {
         if let Store::Redis(server) = &store {
             // It stands by, and is refused for its version alone.
             let (terms, id) = ("0003600000 00004 1", "0000000000000000000000000000000f");
-            let start = ["EVAL", RELEASED, "1", "{x}:guard", terms, "0.15", id, "stand by", "old"];
+            let start = ["EVAL", HAND_OFF, "1", "{x}:guard", terms, "0.15", id, "stand by", "old"];
             let answer: String = server.command(&start);
             assert!(answer.starts_with("terms "), "{answer}");
             refused.push("1 worker is refused: the group is run by another version of n-and-i");
@@ -247,6 +249,21 @@ fn inspect_does_not_advise_deleting_a_group_that_a_newer_version_runs() {
         &["run by another version of n-and-i, which this program does not know"],
     );
     assert!(!seen.to_string().contains("delete"), "{seen}");
+    assert_eq!(seen["work"]["status"], "unknown");
+}
+
+#[test]
+fn inspect_does_not_advise_deleting_a_partitioned_group_without_a_lease_table() {
+    let server = RedisServer::start();
+    for line in LEGACY_HASH.lines() {
+        let (field, value) = line.split_once('\t').unwrap();
+        server.command::<u64>(&["HSET", "{x}:guard", field, value]);
+    }
+    server.command::<u64>(&["EXPIRE", "{x}:guard", "900"]);
+    let seen = report(&server.url(), &[]);
+    assert_problems(&seen, &["run by another version of n-and-i"]);
+    assert!(!seen.to_string().contains("delete"), "{seen}");
+    assert_eq!(seen["work"]["status"], "unknown");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use n_and_i_test_support::{PostgresServer, RedisCluster, RedisServer, eventually
 use serde_json::json;
 use sqlx::{Connection, PgConnection};
 
-use super::scripted::{Store, Worker};
+use super::scripted::{self, Store, Worker};
 use super::worker;
 use crate::child::{Program, json};
 use crate::database::Database;
@@ -103,10 +103,7 @@ fn another_implementations_counter_is_reported_even_if_the_group_is_unreadable()
 fn start_group(node: &RedisServer, name: &str) {
     let config = Config::new(name, Duration::from_hours(1)).unwrap().with_partitions(4).unwrap();
     let send = |request: &Request| {
-        let call = Call::lease(config.group(), request);
-        let mut words = vec!["EVAL", call.script.text, "1", &call.key];
-        words.extend(call.arguments.iter().map(String::as_str));
-        parse_lease(&node.command::<String>(&words)).unwrap()
+        parse_lease(&scripted::run(node, &Call::lease(config.group(), request))).unwrap()
     };
     let mut request = Request::new(WorkerId::from_u128(1), Says::Stays);
     let Answer::NewEra { era, .. } = send(&request) else { panic!("{name} exists already") };
@@ -195,11 +192,14 @@ fn a_read_only_user_can_list_groups_before_and_after_a_schema_upgrade() {
     let database = Database::new();
     let url = database.url();
     assert_eq!(list(&url, &[]), (3, "no groups".to_owned()));
-    database.execute(include_str!("../../../../../tests/released/schema/tables.sql"));
-    database.execute(include_str!("../../../../../tests/released/schema/functions.sql"));
+    database.execute(include_str!("../../../../../tests/stored/schema/tables.sql"));
+    database.execute(include_str!("../../../../../tests/stored/schema/functions.sql"));
     let request = "SELECT n_and_i.renew_1('{x}', 100000, 4, gen_random_uuid(), 1, (SELECT era FROM n_and_i.groups_1), 0, 1);";
     let user = database.name();
     database.execute(&format!("{request}{request} CREATE ROLE {user} LOGIN"));
+    let owners_report = super::report(&url, &[]);
+    super::assert_problems(&owners_report, &["the schema is outdated"]);
+    assert_eq!(owners_report["workers"][0]["partitions"], json!([0, 1, 2, 3]));
     let url = database.url_of(user);
     let (code, text) = list(&url, &[]);
     assert!(code == 1 && text.ends_with("SELECT on its tables"), "{text}");

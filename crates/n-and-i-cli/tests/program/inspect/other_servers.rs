@@ -7,16 +7,11 @@ use n_and_i::{Config, HandOff, Request, Stamp, WorkerId};
 use n_and_i_test_support::{RedisServer, portability};
 use redis::Value;
 
+use super::scripted::{Store, Worker, run};
 use super::service::Service;
 use super::{assert_problems, report};
 
 const SNAPSHOT: &str = include_str!("../../../src/inspect/inspector/redis.lua");
-
-fn run(server: &RedisServer, call: &Call) {
-    let mut words = vec!["EVAL", call.script.text, "1", &call.key];
-    words.extend(call.arguments.iter().map(String::as_str));
-    server.command::<String>(&words);
-}
 
 /// Returns the script's reply without the server's time.
 fn snapshot(server: &RedisServer, script: &str) -> Vec<Value> {
@@ -26,27 +21,42 @@ fn snapshot(server: &RedisServer, script: &str) -> Vec<Value> {
 #[test]
 fn the_snapshot_is_the_same_on_other_luas() {
     let config = |hours| Config::new("x", Duration::from_hours(hours)).unwrap();
-    let pairs = config(24).with_worker_name("member").unwrap();
-    let legacy = pairs.clone().with_partitions(12).unwrap();
-    for group in [pairs.group(), legacy.group()] {
-        let server = RedisServer::start();
-        let [member, refused] = [1, 2].map(WorkerId::from_u128);
-        let request = Request::new(group, Stamp::from_u128(1), None).with_worker(member);
-        run(&server, &Call::register(&request));
-        run(&server, &Call::hand_off(config(1).group(), refused, HandOff::StandBy));
-        // A standby waits only in a group that has run for some intervals, so write the entries of
-        // a current one and of a released one.
+    for has_partitions in [false, true] {
+        let store = Store::Redis(RedisServer::start());
+        let Store::Redis(server) = &store else { unreachable!() };
+        if has_partitions {
+            Worker::sole_owner(&store, "", "x");
+        } else {
+            let config = config(24);
+            run(server, &Call::register(&Request::new(config.group(), Stamp::from_u128(1), None)));
+        }
+        run(server, &Call::hand_off(config(2).group(), WorkerId::from_u128(2), HandOff::StandBy));
+        // A standby waits only in a group that has run for some intervals, so write its entry.
         let now = server.now().as_micros();
-        server.command::<()>(&["HSET", "{x}:waits", "0", &format!("3 {now} current")]);
-        server.command::<()>(&["HSET", "{x}:places", "4", &format!("{now} waits 0 released")]);
+        server.command::<()>(&["HSET", "{x}:waits", "0", &format!("3 {now} standby")]);
 
-        let seen = snapshot(&server, &portability::enforce(SNAPSHOT));
-        assert_eq!(seen, snapshot(&server, SNAPSHOT));
+        let seen = snapshot(server, &portability::enforce(SNAPSHOT));
+        assert_eq!(seen, snapshot(server, SNAPSHOT));
         let text = format!("{seen:?}");
-        for expected in ["0003600000", "current", "released"] {
+        for expected in ["0007200000", "standby"] {
             assert!(text.contains(expected), "{expected}: {text}");
         }
-        assert_eq!(text.contains("member"), group.partitions().is_some(), "{text}");
+    }
+}
+
+#[test]
+fn a_reply_with_another_calls_echo_is_not_trusted() {
+    for has_table in [false, true] {
+        let store = Store::Redis(RedisServer::start());
+        let Store::Redis(server) = &store else { unreachable!() };
+        // `inspect` reads a lease table before it sends its trial requests.
+        if has_table {
+            Worker::sole_owner(&store, "", "x");
+        }
+        let proxy = Service::start(server.port(), b"n-and-i:echo:", b"n-and-i:ohce:");
+        let seen = report(&proxy.url(), &[]);
+        assert_problems(&seen, &["the reply is another command's"]);
+        assert_eq!(seen["workers"], serde_json::json!([]));
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use n_and_i::partitions::{Answer, Note, Request, Says, ViewReply, ViewRequest};
-use n_and_i::scripts::{Call, parse_lease};
+use n_and_i::scripts::{Call, Echo, parse_lease};
 use n_and_i::{Config, Group, Partitions, Registry, WorkerId, placement};
 use n_and_i_postgres::PostgresRegistry;
 use n_and_i_redis::RedisRegistry;
@@ -12,6 +12,16 @@ use sqlx::PgPool;
 use tokio::runtime::Runtime;
 
 use crate::database::Database;
+
+/// Runs a call of one of the workers' scripts, and returns its reply.
+pub(super) fn run(server: &RedisServer, call: &Call) -> String {
+    let echo = Echo::new().unwrap();
+    let mut words = vec!["EVAL", call.script.text, "1", &call.key];
+    words.extend(call.arguments.iter().map(String::as_str));
+    words.push(echo.as_str());
+    let reply: String = server.command(&words);
+    echo.strip(&reply).unwrap().to_owned()
+}
 
 /// Where the group is kept.
 pub(crate) enum Store {
@@ -42,12 +52,7 @@ impl Store {
 
     fn answer(&self, group: &Group, request: &Request) -> Answer {
         match self {
-            Self::Redis(server) => {
-                let call = Call::lease(group, request);
-                let mut words = vec!["EVAL", call.script.text, "1", &call.key];
-                words.extend(call.arguments.iter().map(String::as_str));
-                parse_lease(&server.command::<String>(&words)).unwrap()
-            }
+            Self::Redis(server) => parse_lease(&run(server, &Call::lease(group, request))).unwrap(),
             Self::Postgres(database, registry) => {
                 database.runtime.block_on(registry.lease(group, request.clone())).unwrap()
             }

@@ -1,4 +1,4 @@
--- Returns a row if the rows of the group contradict each other. Repeats the schema's checks, because older schemas lack them.
+-- Returns a row if the rows of the group contradict each other. Repeats the schema's checks, because an outdated schema lacks them.
 SELECT mine.name FROM n_and_i.groups_1 AS mine
 WHERE mine.name = $name AND (
     (SELECT count(*) > 1 FROM n_and_i.groups_1 AS other WHERE other.name = mine.name)
