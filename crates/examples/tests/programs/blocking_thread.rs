@@ -276,7 +276,7 @@ impl MixedGroup {
 
 async fn work(partition: Partition, jobs: Arc<Mutex<Vec<Job>>>) -> Result<(), Infallible> {
     let micros = || boot_time().as_nanos() / 1_000;
-    while partition.live().await {
+    while partition.is_live() {
         let begin = micros();
         tokio::time::sleep(INTERVAL / 4).await;
         partition.record_load(0.25);

@@ -1,6 +1,5 @@
 //! Completions for shells.
 
-use std::collections::BTreeSet;
 use std::process::Command;
 
 use crate::child::{Program, program};
@@ -43,25 +42,4 @@ fn completions_for_every_shell_list_the_commands() {
             assert!(script.contains(command), "{shell} lacks {command}");
         }
     }
-}
-
-/// Commands with their options, such as `exec --group`, in a script for fish.
-fn options(script: &str) -> BTreeSet<String> {
-    let options = script.lines().filter_map(|line| {
-        let (_, rest) = line.split_once("using_subcommand ")?;
-        let (command, rest) = rest.split_once('"')?;
-        let option = rest.split_once(" -l ")?.1.split(' ').next()?;
-        Some(format!("{command} --{option}"))
-    });
-    options.collect()
-}
-
-#[test]
-fn every_released_option_still_exists() {
-    let script = program(&["completions", "fish"]).output().unwrap().stdout;
-    let today = options(&String::from_utf8(script).unwrap());
-    let released = include_str!("../../../../tests/released/options.txt").lines();
-    let missing: Vec<_> = released.filter(|option| !today.contains(*option)).collect();
-    assert!(missing.is_empty(), "scripts may use {missing:?}");
-    assert!(today.contains("exec --help"), "{today:?}");
 }

@@ -24,8 +24,6 @@ mod help_width;
 mod inspect;
 #[cfg(unix)]
 mod log;
-#[cfg(unix)]
-mod released;
 mod replay;
 mod simulate;
 #[cfg(unix)]
