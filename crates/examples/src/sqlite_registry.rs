@@ -91,7 +91,7 @@ impl LeaseStore for SqliteRegistry {
     }
 
     // The remaining methods are optional, and so is the table `notes`, in which workers publish
-    // their addresses. They are needed for looking up owners and for listing the groups.
+    // their addresses. They are needed for looking up owners.
     async fn execute_view(
         &self,
         group: &Group,
@@ -109,14 +109,6 @@ impl LeaseStore for SqliteRegistry {
                 database.execute("INSERT OR REPLACE INTO notes VALUES (?1, ?2)", row)?;
             }
             Ok(reply)
-        })
-        .await
-    }
-
-    async fn tags(&self) -> Result<Vec<String>, RegistrationError> {
-        self.transact(TransactionBehavior::Deferred, |database| {
-            let mut select = database.prepare("SELECT tag FROM leases")?;
-            Ok(select.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?)
         })
         .await
     }
