@@ -34,7 +34,7 @@ impl<S: Sharing> Group<S> {
     }
 
     /// Starts a worker, and returns its number.
-    pub fn join<R: Registry>(&mut self, registry: R, config: &Config<S>) -> usize {
+    pub fn join<R: Registry<S>>(&mut self, registry: R, config: &Config<S>) -> usize {
         let peers = n_and_i_tokio::discover(registry, config.clone()).expect("a Tokio runtime");
         let (worker, consumer) = self.members.join(peers);
         self.consumers.push(self.running.spawn(consumer));

@@ -18,7 +18,7 @@ pub(crate) use time::stall;
 pub use time::{Sleep, Time, on_stall};
 pub use workers::Workers;
 
-use crate::{Link, Server};
+use crate::{Link, Server, Sharing};
 
 /// The interval of [`config`].
 pub const INTERVAL: Duration = Duration::from_secs(10);
@@ -44,10 +44,10 @@ pub fn start() -> (Time, Link, Driver, Peers) {
 }
 
 /// Like [`start`], with any configuration.
-pub fn start_with<S>(config: Config<S>) -> (Time, Link, Driver, Peers<S>) {
+pub fn start_with<S: Sharing>(config: Config<S>) -> (Time, Link, Driver, Peers<S>) {
     let time = Time::default();
     let registry = Server::on(time.clone()).link();
-    let (peers, driver) = discover(registry.clone(), time.clone(), config);
+    let (peers, driver) = discover(S::registry(registry.clone()), time.clone(), config);
     let driver = Driver::of(&time, driver);
     (time, registry, driver, peers)
 }

@@ -11,7 +11,7 @@ use n_and_i_test_support::any_runtime::AnyRuntime;
 struct AsyncStd;
 
 impl AnyRuntime for AsyncStd {
-    fn discover<R: Registry, S>(registry: R, config: Config<S>) -> Peers<S> {
+    fn discover<R: Registry<S>, S>(registry: R, config: Config<S>) -> Peers<S> {
         discover(registry, config)
     }
 

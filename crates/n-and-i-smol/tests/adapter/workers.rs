@@ -10,7 +10,7 @@ use crate::support::{config, lease};
 struct Global;
 
 impl AnyRuntime for Global {
-    fn discover<R: Registry, S>(registry: R, config: Config<S>) -> Peers<S> {
+    fn discover<R: Registry<S>, S>(registry: R, config: Config<S>) -> Peers<S> {
         discover(registry, config)
     }
 

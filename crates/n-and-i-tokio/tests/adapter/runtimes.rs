@@ -15,7 +15,7 @@ static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
 struct Entered;
 
 impl AnyRuntime for Entered {
-    fn discover<R: Registry, S>(registry: R, config: Config<S>) -> Peers<S> {
+    fn discover<R: Registry<S>, S>(registry: R, config: Config<S>) -> Peers<S> {
         let _entered = RUNTIME.enter();
         discover(registry, config).unwrap()
     }

@@ -9,7 +9,7 @@ use super::random::random;
 ///
 /// A worker with pairs registers once per interval to be counted. A retry after a lost reply could
 /// count it twice, which would pause the group. A registry that [recognizes
-/// repeats](crate::Registry::recognizes_repeats) counts a key once per interval, and answers a
+/// repeats](crate::PairStore::recognizes_repeats) counts a key once per interval, and answers a
 /// repeat with the same index. Create one key for each [`Machine`](n_and_i_core::Machine), and
 /// [send it](crate::Request::with_idempotency_key) with all of that machine's registrations.
 ///

@@ -1,4 +1,4 @@
-//! The registry inside one process keeps the contract of `Registry`.
+//! The registry inside one process keeps the contract of `PairStore`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures_lite::future::block_on;
 use n_and_i::{
-    Config, HandOff, Left, MemoryRegistry, RegistrationError, Registry, Reply, Request, ServerTime,
-    Stamp, WorkerId,
+    Config, HandOff, Left, MemoryRegistry, PairStore, RegistrationError, Reply, Request,
+    ServerTime, Stamp, WorkerId,
 };
 use n_and_i_core::{News, Pair, Place, Share};
 
@@ -88,7 +88,7 @@ fn groups_are_told_apart_by_name_and_prefix_and_shared_by_clones() {
     }
     assert_eq!(register(&registry.clone(), &config("a"), 1, None).unwrap().index, 1);
     assert!(format!("{registry:?}").contains("{a}:"));
-    assert_eq!(registry.kind(), "memory");
+    assert_eq!(<MemoryRegistry as PairStore>::KIND, "memory");
 }
 
 #[test]

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 
 use n_and_i::{Config, discover};
-use n_and_i_test_support::Fault;
 use n_and_i_test_support::manual::{
     Driver, INTERVAL, change, config, partitioned, stop_with_hand_off,
 };
+use n_and_i_test_support::{Fault, Sharing};
 
 use crate::{
     CHANGES, LEASED, OWNED, OWNING, REGISTRATIONS, STOPS, WORKERS, assert_gone, assert_is,
@@ -18,9 +18,10 @@ use crate::{
 #[test]
 fn dropping_the_driver_at_any_point_resets_the_gauges() {
     /// Up to the first lease, through a change of membership, an expiry and into the next lease.
-    fn drop_at<S>(step: u32, config: Config<S>) {
+    fn drop_at<S: Sharing>(step: u32, config: Config<S>) {
         let (numbers, time, registry, mut driver, _peers) = recorded(config.clone());
-        let (_other_peers, other) = discover(registry.server().link(), time.clone(), config);
+        let (_other_peers, other) =
+            discover(S::registry(registry.server().link()), time.clone(), config);
         let mut other = Driver::of(&time, other);
         let delays = || (0..4).map(|_| Fault::Delay(INTERVAL / 16));
         registry.plan(delays().chain([Fault::Hang, Fault::LoseAnswer]).chain(delays()));
@@ -100,7 +101,7 @@ fn a_driver_panic_between_two_leases_resets_the_gauges() {
 
 #[test]
 fn the_ownership_gauges_drop_to_zero_during_a_hand_off() {
-    fn check<S: std::fmt::Debug>(config: &Config<S>) {
+    fn check<S: Sharing>(config: &Config<S>) {
         let (numbers, _time, registry, mut driver, mut peers) = recorded(config.clone());
         driver.run(LEASED);
         assert_is(numbers.gauge(OWNING), 1.0);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use n_and_i::partitions::PartitionSet;
 use n_and_i::{Config, JobOptions, Lease, Partitions, Peers, TaskSource, discover};
 use n_and_i_test_support::manual::{Driver, INTERVAL, Outcome, Workers, config, partitioned};
-use n_and_i_test_support::{Event, Log};
+use n_and_i_test_support::{Event, Log, Sharing};
 
 use crate::numbers::Numbers;
 use crate::{CHANGES, DROPPED, FAILED, LEASED, REGISTRATIONS, STOPS, assert_gone};
@@ -68,7 +68,7 @@ fn observe(scenario: impl FnOnce(&Numbers)) -> Numbers {
 
 #[test]
 fn a_rolling_update_an_outage_and_refused_workers_are_counted_as_they_are_logged() {
-    fn check<S: 'static>(mut group: Workers<S>, refused: &Config<S>) {
+    fn check<S: Sharing>(mut group: Workers<S>, refused: &Config<S>) {
         let numbers = observe(move |numbers| {
             group.join_without_jobs();
             group.pass(6 * INTERVAL);
@@ -85,8 +85,11 @@ fn a_rolling_update_an_outage_and_refused_workers_are_counted_as_they_are_logged
             group.pass(6 * INTERVAL);
 
             for _ in 0..2 {
-                let (peers, driver) =
-                    discover(group.registry.clone(), group.time.clone(), refused.clone());
+                let (peers, driver) = discover(
+                    S::registry(group.registry.clone()),
+                    group.time.clone(),
+                    refused.clone(),
+                );
                 group.peers.push(peers);
                 group.drivers.push(Driver::of(&group.time, driver));
             }
@@ -104,7 +107,7 @@ fn a_rolling_update_an_outage_and_refused_workers_are_counted_as_they_are_logged
 
 /// Runs a lone worker whose work fails, and then hangs until a shutdown drops it. Returns how many
 /// failures and how much dropped work were counted.
-fn failed_and_dropped<S, F>(config: Config<S>, run: impl FnOnce(Peers<S>) -> F) -> [u64; 2]
+fn failed_and_dropped<S: Sharing, F>(config: Config<S>, run: impl FnOnce(Peers<S>) -> F) -> [u64; 2]
 where
     F: Future<Output = Outcome> + 'static,
 {

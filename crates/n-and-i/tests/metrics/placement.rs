@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use n_and_i::{Config, Peers, discover};
 use n_and_i_test_support::manual::{Driver, INTERVAL, Time, Workers, config, partitioned};
-use n_and_i_test_support::{Fault, Server};
+use n_and_i_test_support::{Fault, Server, Sharing};
 
 use crate::numbers::Numbers;
 use crate::{LEASED, WORKERS, assert_is};
@@ -140,7 +140,7 @@ fn a_stopped_worker_leaves_the_gauges_while_its_driver_still_serves_lookups() {
 
 #[test]
 fn the_metrics_of_partitions_limits_and_load_balancing_exist_only_with_them() {
-    fn names<S>(config: Config<S>) -> BTreeSet<String> {
+    fn names<S: Sharing>(config: Config<S>) -> BTreeSet<String> {
         let numbers = Numbers::new();
         let mut group = Workers::new(config);
         numbers.during(|| {

@@ -10,7 +10,10 @@ use n_and_i_test_support::manual::{Driver, INTERVAL, Time, partitioned};
 use crate::numbers::Numbers;
 
 /// Returns the drivers of a worker and a gateway, and the gateway.
-fn start(registry: impl Registry + Clone, time: &Time) -> (Driver, n_and_i::Gateway) {
+fn start(
+    registry: impl Registry<n_and_i::Partitions> + Clone,
+    time: &Time,
+) -> (Driver, n_and_i::Gateway) {
     let config = partitioned().with_address("a:80").unwrap();
     let (peers, owner) = n_and_i::discover(registry.clone(), time.clone(), config);
     let (gateway, lookups) = gateway(registry, time.clone(), partitioned());

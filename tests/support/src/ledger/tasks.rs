@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 
-use n_and_i::{Lease, Pairs, Partitions};
+use n_and_i::{Lease, LeaseStore, PairStore, Pairs, Partitions, Registry};
 
 /// The tasks whose id modulo `of` is among `parts`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -17,11 +17,19 @@ pub struct Tasks {
 pub trait Sharing: Clone + Debug + Send + Sync + 'static {
     /// Returns the tasks of a lease. `partitions` is the group's partition count, if it has one.
     fn tasks(lease: &Lease<Self>, partitions: Option<i32>) -> Tasks;
+
+    /// Returns the store as a registry for this mode. A test that is generic over the mode can
+    /// start a worker on the result, or call `moved_from` on it.
+    fn registry(store: impl PairStore + LeaseStore) -> impl Registry<Self> + LeaseStore;
 }
 
 impl Sharing for Pairs {
     fn tasks(lease: &Lease, _: Option<i32>) -> Tasks {
         Tasks { parts: vec![lease.i()], of: lease.n() }
+    }
+
+    fn registry(store: impl PairStore + LeaseStore) -> impl Registry<Self> + LeaseStore {
+        store
     }
 }
 
@@ -29,6 +37,10 @@ impl Sharing for Partitions {
     fn tasks(lease: &Lease<Self>, partitions: Option<i32>) -> Tasks {
         let parts = lease.partitions().iter().copied().map(i64::from).collect();
         Tasks { parts, of: partitions.expect("a partitioned group").into() }
+    }
+
+    fn registry(store: impl PairStore + LeaseStore) -> impl Registry<Self> + LeaseStore {
+        store
     }
 }
 

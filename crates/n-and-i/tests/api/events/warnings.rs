@@ -1,59 +1,31 @@
 //! The levels, fields and limits of the warnings about a registry, a configuration or a loop.
 
-use std::sync::{Arc, Mutex};
-use std::task::Poll;
 use std::time::Duration;
 
-use n_and_i::{
-    Config, Peers, Refused, Registered, RegistrationError, Registry, Request, Terms, Warning,
-    discover,
-};
+use n_and_i::{Config, Peers, Refused, RegistrationError, Terms, Warning};
 use n_and_i_test_support::manual::{
-    Driver, INTERVAL, Time, change, config, partitioned, poll_change, start, start_with,
+    Driver, INTERVAL, change, config, partitioned, start, start_with,
 };
-use n_and_i_test_support::{Fault, Link, Server};
+use n_and_i_test_support::{Fault, Link, Sharing};
 
 use super::{LEASED, logging};
 
-/// A link that adds reports to the reply to its next registration.
-#[derive(Clone)]
-struct Reporting {
-    link: Link,
-    next: Arc<Mutex<(Option<Warning>, Option<Refused>)>>,
-}
-
-impl Reporting {
-    /// Returns a worker that has read its lease, and that registers once per interval from now on.
-    fn settled(config: Config) -> (Self, Driver, Peers) {
-        let (time, interval) = (Time::default(), config.group().interval());
-        let registry = Self { link: Server::on(time.clone()).link(), next: Arc::default() };
-        let (mut peers, driver) = discover(registry.clone(), time.clone(), config);
-        let mut driver = Driver::of(&time, driver);
-        driver.run(3 * interval);
-        assert!(change(&mut peers).lease().is_some());
-        (registry, driver, peers)
-    }
-}
-
-impl Registry for Reporting {
-    fn kind(&self) -> &'static str {
-        "reporting"
-    }
-
-    async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
-        let mut registered = self.link.register(request).await?;
-        (registered.warning, registered.refused) = std::mem::take(&mut *self.next.lock().unwrap());
-        Ok(registered)
-    }
+/// Returns a worker that has read its lease, and that registers once per interval from now on.
+fn settled(config: Config) -> (Link, Driver, Peers) {
+    let interval = config.group().interval();
+    let (_time, registry, mut driver, mut peers) = start_with(config);
+    driver.run(3 * interval);
+    assert!(change(&mut peers).lease().is_some());
+    (registry, driver, peers)
 }
 
 #[test]
 fn each_kind_of_warning_from_the_registry_is_logged_once() {
     let (log, _logging) = logging();
-    let (registry, mut driver, _peers) = Reporting::settled(config());
+    let (registry, mut driver, _peers) = settled(config());
     let set_back = |millis| Warning::ClockSetBack { by: Duration::from_millis(millis) };
     for warning in [set_back(2_500), set_back(900), Warning::TwoPrimaries, Warning::TwoPrimaries] {
-        *registry.next.lock().unwrap() = (Some(warning), None);
+        registry.plan([Fault::Report(Some(warning), None)]);
         driver.run(INTERVAL);
     }
     let expected = [
@@ -68,13 +40,12 @@ fn the_same_refusal_is_logged_again_only_after_a_silence_of_ten_minutes_and_four
     for (seconds, silent_intervals) in [(10, 60), (300, 4)] {
         let (log, _logging) = logging();
         let interval = Duration::from_secs(seconds);
-        let (registry, mut driver, _peers) =
-            Reporting::settled(Config::new("feeds", interval).unwrap());
+        let (registry, mut driver, _peers) = settled(Config::new("feeds", interval).unwrap());
         log.take_lines();
         let mut report_after = |intervals: u32, workers| {
             driver.run((intervals - 1) * interval);
             let terms = Terms::new(Duration::from_secs(2), Some(7));
-            *registry.next.lock().unwrap() = (None, Some(Refused { workers, terms }));
+            registry.plan([Fault::Report(None, Some(Refused { workers, terms }))]);
             driver.run(interval);
             log.take_warnings()
         };
@@ -95,7 +66,7 @@ fn the_same_refusal_is_logged_again_only_after_a_silence_of_ten_minutes_and_four
 #[test]
 fn a_repeated_error_is_logged_at_each_attempt_with_pairs_and_otherwise_at_powers_of_two() {
     /// Returns the attempts that are logged if the error changes at the sixth of nine.
-    fn attempts<S>(config: Config<S>) -> Vec<u32> {
+    fn attempts<S: Sharing>(config: Config<S>) -> Vec<u32> {
         let (log, _logging) = logging();
         let (_time, registry, mut driver, _peers) = start_with(config);
         let fail = |cause: &str| Fault::Fail(RegistrationError::NotExecuted(cause.into()));
@@ -107,34 +78,6 @@ fn a_repeated_error_is_logged_at_each_attempt_with_pairs_and_otherwise_at_powers
     }
     assert_eq!(attempts(config()), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
     assert_eq!(attempts(partitioned()), [1, 2, 4, 6, 8]);
-}
-
-#[test]
-fn a_worker_with_pairs_ends_with_an_error_if_its_registry_does_not_serve_pairs() {
-    struct PartitionsOnly;
-    impl Registry for PartitionsOnly {
-        fn kind(&self) -> &'static str {
-            "partitions only"
-        }
-        fn serves_pairs(&self) -> bool {
-            false
-        }
-    }
-    let (log, _logging) = logging();
-    let time = Time::default();
-    let (mut peers, driver) = discover(PartitionsOnly, time.clone(), config());
-    assert!(Driver::of(&time, driver).poll(), "the driver must end");
-
-    let status = peers.handle().status();
-    let error = status.last_error.unwrap();
-    assert!(matches!(*error, RegistrationError::Configuration(_)) && !status.is_ready, "{error}");
-    let expected = [
-        format!("ERROR worker cannot start error={error} group=virtual"),
-        "INFO discover stopped group=virtual reason=stopped".to_owned(),
-    ];
-    assert_eq!(log.take_lines()[1..], expected);
-    assert!(change(&mut peers).lease().is_none());
-    assert!(matches!(poll_change(&mut peers), Poll::Ready(None)));
 }
 
 #[test]

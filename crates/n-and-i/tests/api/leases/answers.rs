@@ -1,12 +1,9 @@
 //! Answers of a registry under which a worker must not work.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use futures_lite::future::{block_on, poll_once};
-use n_and_i::partitions::{Answer, Era, Granted, PartitionSet, Request};
+use n_and_i::partitions::{Answer, Era, Granted, PartitionSet, Request, ViewReply, ViewRequest};
 use n_and_i::{
-    Group, Owner, Partitions, Peers, RegistrationError, Registry, ServerTime, WorkerId, discover,
+    Group, LeaseStore, Owner, Partitions, Peers, RegistrationError, ServerTime, discover,
 };
 use n_and_i_test_support::Link;
 use n_and_i_test_support::manual::{Driver, INTERVAL, Workers, change};
@@ -17,7 +14,6 @@ use super::partitioned;
 struct Tampered {
     link: Link,
     tamper: fn(&Request, Answer) -> Answer,
-    may_own: Arc<AtomicBool>,
 }
 
 impl Tampered {
@@ -29,22 +25,20 @@ impl Tampered {
     }
 }
 
-impl Registry for Tampered {
-    fn kind(&self) -> &'static str {
-        "tampered"
-    }
+impl LeaseStore for Tampered {
+    const KIND: &'static str = "tampered";
 
-    fn keeps_leases(&self) -> bool {
-        true
-    }
-
-    async fn lease(&self, group: &Group, request: Request) -> Result<Answer, RegistrationError> {
-        let answer = self.link.lease(group, request.clone()).await?;
+    async fn execute(&self, group: &Group, request: Request) -> Result<Answer, RegistrationError> {
+        let answer = self.link.execute(group, request.clone()).await?;
         Ok((self.tamper)(&request, answer))
     }
 
-    fn may_own(&self, _: WorkerId) -> bool {
-        self.may_own.load(Ordering::Relaxed)
+    async fn execute_view(
+        &self,
+        group: &Group,
+        request: ViewRequest,
+    ) -> Result<ViewReply, RegistrationError> {
+        self.link.execute_view(group, request).await
     }
 }
 
@@ -73,37 +67,12 @@ fn an_unusable_answer_grants_nothing_and_is_not_reported_as_a_timeout() {
         (out_of_range, "partition 4"),
     ] {
         let mut group = Workers::new(partitioned(4));
-        let may_own = Arc::new(AtomicBool::new(true));
-        Tampered { link: group.registry.clone(), tamper, may_own }.join(&mut group);
+        Tampered { link: group.registry.clone(), tamper }.join(&mut group);
         group.pass(4 * INTERVAL);
         assert!(change(&mut group.peers[0]).lease().is_none(), "{cause}");
         let error = group.peers[0].handle().last_error().unwrap().to_string();
         assert!(error.contains(cause), "{error}");
     }
-}
-
-#[test]
-fn a_worker_uses_a_grant_only_while_the_registry_says_that_it_may_own() {
-    let (mut group, may_own) = (Workers::new(partitioned(4)), Arc::new(AtomicBool::new(false)));
-    let link = group.registry.clone();
-    Tampered { link, tamper: |_, answer| answer, may_own: Arc::clone(&may_own) }.join(&mut group);
-    group.pass(4 * INTERVAL);
-    assert!(change(&mut group.peers[0]).lease().is_none());
-    assert!(!gets_permit(&group.peers[0], 0));
-
-    may_own.store(true, Ordering::Relaxed);
-    group.pass(INTERVAL / 2);
-    let lease = change(&mut group.peers[0]).lease().unwrap();
-    assert_eq!(lease.partitions(), [0, 1, 2, 3]);
-    assert!(gets_permit(&group.peers[0], 0));
-
-    // The worker may not use the smaller grant, but must not keep the larger lease either.
-    may_own.store(false, Ordering::Relaxed);
-    group.join();
-    group.pass(5 * INTERVAL);
-    assert_eq!(change(&mut group.peers[1]).lease().unwrap().partitions().len(), 2);
-    assert!(!lease.may_finish(), "the old lease must have ended");
-    assert!(change(&mut group.peers[0]).lease().is_none());
 }
 
 #[test]
@@ -119,8 +88,8 @@ fn a_partition_that_the_registry_takes_without_a_revocation_gets_no_time_to_fini
         }
         answer
     };
-    let (mut group, may_own) = (Workers::new(partitioned(4)), Arc::new(AtomicBool::new(true)));
-    Tampered { link: group.registry.clone(), tamper, may_own }.join(&mut group);
+    let mut group = Workers::new(partitioned(4));
+    Tampered { link: group.registry.clone(), tamper }.join(&mut group);
     group.pass(4 * INTERVAL);
     let lease = change(&mut group.peers[0]).lease().unwrap();
     group.join();

@@ -1,10 +1,10 @@
-//! A `LeaseStore` works wherever a `Registry` does.
+//! A user's own store for partitions.
 
 use std::sync::{Arc, Mutex};
 
-use n_and_i::partitions::{Answer, Request, Says, Table};
-use n_and_i::{Group, LeaseStore, RegistrationError, Registry, WorkerId, discover, wire};
-use n_and_i_test_support::manual::{Driver, INTERVAL, Time, change, config};
+use n_and_i::partitions::{Answer, Request, Says, Table, ViewReply, ViewRequest};
+use n_and_i::{Group, LeaseStore, RegistrationError, WorkerId, discover, wire};
+use n_and_i_test_support::manual::{Driver, INTERVAL, Time, change};
 use n_and_i_test_support::{Log, Server};
 
 use super::partitioned;
@@ -38,6 +38,14 @@ impl LeaseStore for OneTable {
             Some(0),
         )))
     }
+
+    async fn execute_view(
+        &self,
+        _: &Group,
+        _: ViewRequest,
+    ) -> Result<ViewReply, RegistrationError> {
+        Err(RegistrationError::NoView { registry: Self::KIND })
+    }
 }
 
 #[test]
@@ -64,30 +72,6 @@ fn load_balancing_warns_that_it_shares_by_count_on_a_store_without_plans() {
     Driver::of(&time, driver).run(5 * INTERVAL);
     let event = log.find("shares by count").unwrap();
     assert_eq!((event.level, &*event.fields["reason"]), (tracing::Level::WARN, "no_view"));
-}
-
-#[test]
-fn a_worker_without_a_partition_count_gets_a_configuration_error_from_a_lease_store() {
-    let time = Time::default();
-    let (peers, driver) = discover(OneTable::on(&time), time.clone(), config());
-    assert!(Driver::of(&time, driver).poll());
-    let error = peers.handle().last_error().unwrap().to_string();
-    assert!(error.contains(r#""one-table" does not serve pairs"#), "{error}");
-}
-
-#[test]
-fn the_blanket_registry_impl_does_not_conflict_with_a_users_wrapper_impl() {
-    struct Wrapper<R>(R);
-
-    impl<R: Registry> Registry for Box<Wrapper<R>> {
-        fn kind(&self) -> &'static str {
-            self.0.kind()
-        }
-    }
-
-    let time = Time::default();
-    let moved = OneTable::on(&time).moved_from(OneTable::on(&time));
-    assert_eq!(Arc::new(Box::new(Wrapper(moved))).kind(), "one-table");
 }
 
 /// The fast path of a store would ignore the partitions, and grant others instead.

@@ -1,20 +1,16 @@
 //! Statements about time, which tests on real servers leave to virtual time.
 
-use std::fmt::Debug;
 use std::task::Poll;
 
 use n_and_i::{Config, Reason};
+use n_and_i_test_support::Sharing;
 use n_and_i_test_support::manual::{INTERVAL, Workers, change, config, poll_change};
 
 use super::{Size, partitioned, settled};
 
 /// Asserts that both workers own tasks again within `intervals` after a long outage, at whichever
 /// phase it ends.
-fn recovers_within_intervals<S: Clone + Debug>(
-    intervals: u32,
-    config: &Config<S>,
-    loses_data: bool,
-) {
+fn recovers_within_intervals<S: Sharing>(intervals: u32, config: &Config<S>, loses_data: bool) {
     for phase in 0..20 {
         let mut group = Workers::new(config.clone());
         (0..2).for_each(|_| group.join());

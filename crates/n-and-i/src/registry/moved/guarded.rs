@@ -1,0 +1,242 @@
+//! The requests of one worker during a move.
+//!
+//! The sans-IO [`Guard`] decides which request goes to which registry. This module sends them.
+
+use std::sync::{Mutex, OnceLock};
+
+use n_and_i_core::partitions::guard::{Check, Guard, Locator, Progress, Step};
+use n_and_i_core::partitions::{self, Answer, ViewReply, ViewRequest};
+use n_and_i_core::{HandOff, HandOffReply, Left, WorkerId};
+
+use super::arrival::Arrival;
+use super::{Moved, Stores};
+use crate::config::Group;
+use crate::log_target::TARGET;
+use crate::mutex::lock;
+use crate::registry::any::{AnyRegistry, Reply};
+use crate::registry::{
+    LeaseStore, PairStore, Registered, RegistrationError, Request, random, wire,
+};
+use crate::runtime::Time;
+
+/// The move of one worker, or of one gateway. Its driver uses it in place of the new store.
+pub(crate) struct Guarded<R, O> {
+    pub(super) stores: Stores<R, O>,
+    /// The worker's clock, which times the guard's lease too.
+    pub(super) time: Time,
+    /// Set by the worker's first request. A gateway makes none.
+    migration: OnceLock<Mutex<Migration>>,
+    /// Decides which registry answers owner lookups.
+    pub(super) locator: Mutex<Locator>,
+}
+
+/// How far the worker has come in its move.
+struct Migration {
+    guard: Guard,
+    arrival: Arrival,
+    /// With pairs: whether the new registry has accepted a registration from this worker. While a
+    /// worker waits for the old group, it registers only until the first success, which proves that
+    /// the new registry works.
+    has_registered: bool,
+}
+
+impl<R, O> Guarded<R, O> {
+    pub(crate) fn new<S>(moved: Moved<R, O, S>, time: Time) -> Self {
+        Self { stores: moved.stores, time, migration: OnceLock::new(), locator: Mutex::default() }
+    }
+
+    /// Returns whether the worker has taken over from the old group. Returns `None` for a gateway,
+    /// and for a worker that has not made a request yet.
+    pub(super) fn has_taken_over(&self) -> Option<bool> {
+        self.migration.get().map(|migration| lock(migration).guard.may_own())
+    }
+
+    /// Returns the worker's state, and creates it on the worker's first request. The new guard
+    /// joins the old registry under the id that `guard_id` returns.
+    fn migration(
+        &self,
+        group: &Group,
+        guard_id: impl FnOnce() -> Result<WorkerId, RegistrationError>,
+    ) -> Result<&Mutex<Migration>, RegistrationError> {
+        if let Some(migration) = self.migration.get() {
+            return Ok(migration);
+        }
+        let guard_id = guard_id()?;
+        let migration = Migration {
+            guard: Guard::new(guard_id, group.terms().into(), self.time.now()),
+            arrival: Arrival::Unanswered(guard_id),
+            has_registered: false,
+        };
+        Ok(self.migration.get_or_init(|| Mutex::new(migration)))
+    }
+}
+
+impl<R: LeaseStore, O: LeaseStore> Guarded<R, O> {
+    /// Renews the worker's guard in the old registry. This must happen before each request to the
+    /// new registry. `check` holds that request, and tracks which steps have been completed for it.
+    ///
+    /// Returns the lease request to send to the new registry, which the guard may have changed, or
+    /// `None` if the request is a registration of the pairs protocol. Returns an error if the
+    /// request must not be sent, for example because old workers are back.
+    async fn check(
+        &self,
+        group: &Group,
+        worker: WorkerId,
+        migration: &Mutex<Migration>,
+        check: &mut Check,
+    ) -> Result<Option<partitions::Request>, RegistrationError> {
+        let name = group.name();
+        let registry = O::KIND;
+        let old = self.stores.old_group(group)?;
+        loop {
+            // Keep this as a separate statement, so that the lock is released before the `match`
+            // awaits anything.
+            let step = lock(migration).guard.poll_step(self.time.now(), check);
+            match step {
+                Step::Compare => {
+                    let is_same = self.stores.is_same_place(group, &old, worker).await?;
+                    lock(migration).guard.handle_comparison(is_same);
+                }
+                Step::AskOld(request) => {
+                    let answer = self.stores.old.execute(&old, request).await?;
+                    lock(migration).guard.handle_old_answer(self.time.now(), check, &answer);
+                    if lock(migration).arrival.finds_no_data(&answer) {
+                        Self::warn_of_empty_place(group, &old);
+                    }
+                }
+                // The old group has gone silent, and can be taken over at `at`.
+                Step::SleepUntil(at) => self.time.clone().sleep_until(at).await,
+                Step::Report(Progress::Waits) => {
+                    tracing::info!(
+                        target: TARGET,
+                        group = name,
+                        registry,
+                        "waits for the old group to end"
+                    );
+                }
+                Step::Report(Progress::TookOver) => {
+                    tracing::info!(target: TARGET, group = name, registry, "old group has ended");
+                }
+                Step::Report(_) => {}
+                Step::AskNew(request) => return Ok(Some(request)),
+                Step::Register => return Ok(None),
+                Step::Fail(blocked) => return Err(RegistrationError::NotExecuted(blocked.into())),
+            }
+        }
+    }
+
+    fn warn_of_empty_place(group: &Group, old: &Group) {
+        tracing::warn!(
+            target: TARGET,
+            group = group.name(),
+            registry = O::KIND,
+            old_name = old.name(),
+            old_prefix = old.prefix(),
+            error = "the old store has no data on this group. If the old server, name or prefix is \
+                     wrong, each task gets a second owner after two intervals",
+            remedy = "if old workers still run, stop the new ones, and correct moved_from, \
+                      with_old_name or with_old_prefix (for exec, the options --moved-from, \
+                      --moved-from-name and --moved-from-prefix)",
+            "old group was not found"
+        );
+    }
+}
+
+impl<R: PairStore + LeaseStore, O: LeaseStore> PairStore for Guarded<R, O> {
+    const KIND: &'static str = <R as PairStore>::KIND;
+
+    async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
+        let group = request.group();
+        let worker = request.worker();
+        // Give the guard a random id instead of the worker's. In a hand-off, a successor inherits
+        // its predecessor's id, but not the request numbers of the predecessor's guard. If the new
+        // guard used that id, the old registry would refuse its requests as stale.
+        let migration = self.migration(group, || Ok(WorkerId::from_u128(random()?)))?;
+        let waiting = match self.check(group, worker, migration, &mut Check::registration()).await {
+            Ok(_) => None,
+            // A worker that gets this error reports itself as ready, and the rollout then stops the
+            // old workers. That must not happen if the new registry does not work. So first
+            // register once with the new registry, discard the reply, and only then return the
+            // error. This is safe, because to the other workers it looks like the registration of a
+            // worker that has crashed.
+            Err(error) if error.waits_for_other_workers() && !lock(migration).has_registered => {
+                Some(error)
+            }
+            Err(error) => return Err(error),
+        };
+        let registered = self.stores.new.register(request).await?;
+        lock(migration).has_registered = true;
+        match waiting {
+            Some(error) => Err(error),
+            None => Ok(registered),
+        }
+    }
+
+    fn recognizes_repeats(&self) -> bool {
+        self.stores.new.recognizes_repeats()
+    }
+
+    fn hand_off(
+        &self,
+        group: &Group,
+        worker: WorkerId,
+        message: HandOff,
+    ) -> impl Future<Output = Result<HandOffReply, RegistrationError>> + Send {
+        self.stores.new.hand_off(group, worker, message)
+    }
+
+    fn release(
+        &self,
+        group: &Group,
+        worker: WorkerId,
+        left: Left,
+    ) -> impl Future<Output = ()> + Send {
+        self.stores.new.release(group, worker, left)
+    }
+}
+
+impl<R: LeaseStore, O: LeaseStore> AnyRegistry for Guarded<R, O> {
+    fn kind(&self) -> &'static str {
+        R::KIND
+    }
+
+    fn lease<'a>(&'a self, group: &'a Group, request: partitions::Request) -> Reply<'a, Answer> {
+        Box::pin(async move {
+            // The guard is timed to cover a lease with the group's terms. Refuse a request with
+            // other terms, because its lease could outlast the guard.
+            wire::check_terms(group, &request)?;
+            let worker = request.worker;
+            let migration = self.migration(group, || Ok(worker))?;
+            let mut check = Check::lease(request);
+            let request = self.check(group, worker, migration, &mut check).await?;
+            let request = request.expect("the check of a lease request ends with a lease request");
+            let answer = self.stores.new.execute(group, request).await?;
+            // While the old group runs, the guard removes the granted partitions from the answer.
+            Ok(lock(migration).guard.handle_new_answer(check, answer))
+        })
+    }
+
+    fn view<'a>(
+        &'a self,
+        group: &'a Group,
+        request: ViewRequest,
+        is_lookup: bool,
+    ) -> Reply<'a, ViewReply> {
+        Box::pin(async move {
+            // Only owner lookups may need the old registry. Addresses, loads and plans that the new
+            // workers exchange always go through the new one.
+            if is_lookup {
+                return self.look_up(group, request).await;
+            }
+            self.stores.new.execute_view(group, request).await
+        })
+    }
+
+    fn may_own(&self) -> bool {
+        self.has_taken_over() == Some(true)
+    }
+
+    fn is_moving(&self) -> bool {
+        true
+    }
+}
