@@ -273,7 +273,7 @@ pub fn drain_during_a_rollout<S: Store>() {
     };
     step(|world| world.drain(4), &[12, 12, 12, 0, 12, 12]);
     step(|world| world.crash(1), &[15, 15, 0, 15, 15]);
-    // This worker runs the released version. On PostgreSQL, it reinstalls that release's functions.
+    // This worker runs the released version.
     step(World::start, &[12, 12, 0, 12, 12, 12]);
     step(|world| world.resume(4), &[10; 6]);
     step(|world| (4..=6).for_each(|worker| world.drain(worker)), &[20, 20, 0, 0, 0, 20]);
