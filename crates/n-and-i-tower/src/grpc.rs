@@ -11,7 +11,7 @@ pub(crate) mod timeout;
 use std::fmt::Write;
 
 use http::header::{ACCEPT_ENCODING, CONTENT_TYPE};
-use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use n_and_i::LookupError;
 
 use crate::body::Body;
@@ -45,12 +45,6 @@ pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
 pub(crate) fn is_from_tonic_web(headers: &HeaderMap) -> bool {
     is_grpc(headers)
         && headers.get(ACCEPT_ENCODING).is_some_and(|codings| codings == "identity,deflate,gzip")
-}
-
-/// Returns whether the response is a plain HTTP 504 without a gRPC status. That is how a replica
-/// with an older version of the layer reports that a call has timed out.
-pub(crate) fn is_plain_timeout(response: &Response<Body>) -> bool {
-    response.status() == StatusCode::GATEWAY_TIMEOUT && !response.headers().contains_key(STATUS)
 }
 
 /// Returns the trailers-only response for a call that the layer gives up on.

@@ -73,7 +73,7 @@ async fn a_misdirected_request_is_not_forwarded_again_but_retried_until_the_dead
     assert_eq!((status.as_u16(), start.elapsed()), (503, TIMEOUT));
     assert!(text.ends_with("another worker answers at the owner's address"), "{text}");
 
-    // Older versions name no recipient.
+    // A request need not name its recipient.
     let unnamed = receiver.layer(service_fn(handler)).map_request(|mut request: Request<Body>| {
         request.headers_mut().remove("n-and-i-recipient").unwrap();
         request

@@ -161,23 +161,15 @@ async fn a_custom_clients_goaway_before_it_reads_the_body_repeats_only_a_safe_em
     }
 }
 
-/// Clients take a plain 504, as older versions of the layer send it, for `UNAVAILABLE`.
 #[tokio::test(start_paused = true)]
-async fn an_owners_504_becomes_deadline_exceeded_only_for_a_grpc_call_without_a_status() {
+async fn an_owners_504_reaches_the_caller_unchanged() {
     let (_owner, forward) = Group::with_owner("a:1").await;
-    let plain: fn() -> _ = || Response::builder().status(504).body(Body::default()).ok();
-    let with_status: fn() -> _ =
-        || Response::builder().status(504).header("grpc-status", 5).body(Body::default()).ok();
-    for (headers, reply, expected) in [
-        (&[GRPC][..], plain, (200, Some("4"))),
-        (&[GRPC], with_status, (504, Some("5"))),
-        (&[], plain, (504, None)),
-    ] {
+    let reply = || Response::builder().status(504).body(Body::default()).ok();
+    for headers in [&[GRPC][..], &[]] {
         let body = Script::new(&[], End::Complete);
         let response = call(&reading_first(&forward, reply), headers, body).await;
-        let code = response.headers().get("grpc-status").map(|code| code.to_str().unwrap());
-        assert_eq!((response.status().as_u16(), code), expected);
-        assert_eq!(response.extensions().get::<ForwardError>().is_some(), expected.0 == 200);
+        assert_eq!(response.status(), 504);
+        assert!(response.extensions().get::<ForwardError>().is_none());
     }
 }
 
