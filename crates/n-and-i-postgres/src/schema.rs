@@ -56,7 +56,7 @@ pub(crate) async fn outdated_revision(connection: &mut PgConnection) -> sqlx::Re
     if (1..REVISION).contains(&installed) { Ok(Some(installed)) } else { Ok(None) }
 }
 
-/// Creates whatever is missing.
+/// Creates whatever is missing, and replaces the functions.
 pub(crate) async fn create(connection: &mut PgConnection) -> sqlx::Result<()> {
     run_up_to(connection, REVISION, SQL).await
 }
@@ -64,6 +64,21 @@ pub(crate) async fn create(connection: &mut PgConnection) -> sqlx::Result<()> {
 /// Replaces the functions of an older revision.
 pub(crate) async fn upgrade(connection: &mut PgConnection) -> sqlx::Result<()> {
     run_up_to(connection, REVISION - 1, routines!()).await
+}
+
+/// Adds the columns for notes, which an installation or upgrade skips if the tables are locked. This
+/// skips them too if the tables are still locked, or if the user does not own the tables.
+pub(crate) async fn add_note_columns(connection: &mut PgConnection) -> sqlx::Result<()> {
+    let message = format!("{READ_COMMITTED}{LOCAL_COMMIT}CALL n_and_i.add_note_columns_1()");
+    sqlx::raw_sql(AssertSqlSafe(message)).execute(connection).await.map(drop)
+}
+
+/// Returns whether the user has the privileges of the tables' owner, and so may add columns.
+pub(crate) async fn owns_tables(connection: &mut PgConnection) -> sqlx::Result<bool> {
+    const QUERY: &str = "SELECT bool_and(pg_has_role(relowner, 'USAGE')) FROM pg_class
+        WHERE oid IN ('n_and_i.groups_1'::regclass, 'n_and_i.workers_1'::regclass)";
+    let message = AssertSqlSafe(format!("{LOCAL_COMMIT}{QUERY}"));
+    sqlx::raw_sql(message).fetch_one(connection).await?.try_get(0)
 }
 
 /// Runs `sql` in one transaction, unless the installed revision is above `revision`. The revision

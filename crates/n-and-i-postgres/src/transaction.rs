@@ -15,8 +15,7 @@ pub(crate) const READ_COMMITTED: &str = "SET TRANSACTION ISOLATION LEVEL READ CO
 /// Limits the wait for a table lock. Without a limit, each abandoned request would occupy a server
 /// connection until the lock is free.
 ///
-/// The SQL functions set this timeout too. But with functions older than revision 4, that is too
-/// late, because a session already locks the tables when it compiles `lease_1`.
+/// Lease requests do not need this, because their SQL functions set the same timeout.
 pub(crate) const LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '1s'; ";
 
 /// Fails on a server that is fenced as read-only, and does not lock any row. Without it, a reader

@@ -19,7 +19,7 @@ use tracing::instrument::WithSubscriber;
 
 use super::events::assert_documented;
 use super::owner::group;
-use super::upgrade::RELEASED_SCHEMA;
+use super::schemas::{REVISION_1, REVISION_7};
 use super::{Database, ask, comes_true, execute, pool};
 
 /// A wait that ends before the registry's general timeout of 10 seconds.
@@ -216,17 +216,20 @@ async fn old_functions_that_a_restore_brings_back_are_upgraded_again() {
     let mut client = Client::connect(&pool).await;
     let source = "SELECT md5(prosrc) FROM pg_proc WHERE proname = 'lease_1'";
     let current = ask(&pool, source).await;
-    let restore = format!("DROP SCHEMA n_and_i CASCADE; {RELEASED_SCHEMA}");
-    execute(&pool, &restore).await;
-    client.renew().await.unwrap();
-    assert_eq!(ask(&pool, source).await, current);
+    // Revision 1 lacks a function that the request calls. Revision 7 answers the request.
+    for schema in [REVISION_1, REVISION_7] {
+        let restore = format!("DROP SCHEMA n_and_i CASCADE; {schema}");
+        execute(&pool, &restore).await;
+        client.renew().await.unwrap();
+        assert_eq!(ask(&pool, source).await, current);
 
-    // After a long outage, a worker has forgotten its era.
-    execute(&pool, &restore).await;
-    client.request.era = None;
-    client.request.elapsed = Some((1, client.interval * 10));
-    client.renew().await.unwrap();
-    assert_eq!(ask(&pool, source).await, current);
+        // After a long outage, a worker has forgotten its era.
+        execute(&pool, &restore).await;
+        client.request.era = None;
+        client.request.elapsed = Some((1, client.interval * 10));
+        client.renew().await.unwrap();
+        assert_eq!(ask(&pool, source).await, current);
+    }
 }
 
 #[tokio::test]
@@ -237,7 +240,7 @@ async fn a_slow_upgrade_after_a_restore_does_not_hold_up_the_answer() {
     let slow_ddl = "CREATE FUNCTION stall() RETURNS event_trigger LANGUAGE plpgsql
             AS 'BEGIN PERFORM pg_sleep(60); END';
         CREATE EVENT TRIGGER stall ON ddl_command_start EXECUTE FUNCTION stall()";
-    execute(&pool, &format!("DROP SCHEMA n_and_i CASCADE; {RELEASED_SCHEMA}; {slow_ddl}")).await;
+    execute(&pool, &format!("DROP SCHEMA n_and_i CASCADE; {REVISION_7}; {slow_ddl}")).await;
     timeout(BEFORE_GENERAL_TIMEOUT, client.renew()).await.unwrap().unwrap();
     database.end_sessions().await;
 }

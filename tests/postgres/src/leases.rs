@@ -5,32 +5,27 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures_lite::future::block_on;
-use n_and_i::{Config, Group, Registry as _, ServerTime, WorkerId};
+use n_and_i::{Config, Group, Registry as _, ServerTime};
 use n_and_i_core::partitions::{
     Answer, Note, Notes, Phase, Request, Table, Terms, ViewReply, ViewRequest, ViewVersion,
 };
-use n_and_i_lease_table_tests::histories::{self, Rollout};
+use n_and_i_lease_table_tests::histories;
 use n_and_i_lease_table_tests::world::{self, Random, Store, World, seeds};
 use n_and_i_lease_table_tests::{arbitrary, store_tests};
 use n_and_i_postgres::PostgresRegistry;
 use n_and_i_test_support::advice_request;
 use sqlx::{Connection as _, PgConnection, PgPool};
 
-use super::upgrade::RELEASED_SCHEMA;
 use super::{Database, ask, execute};
 
 /// A store that sends each request to both the reference table and PostgreSQL, and compares the
-/// answers. The test dictates the server's time and id. If `MIXED`, release 601fc46 serves some
-/// workers, and answers are not compared.
-struct Both<const MIXED: bool = false> {
-    rollout: Rollout,
+/// answers. The test dictates the server's time and id.
+struct Both {
     table: Option<Table>,
     notes: Notes,
     versions: Versions,
     /// Chooses the view requests, the same ones in every run.
     random: Random,
-    /// Whether the released functions are installed.
-    is_released: bool,
     pool: PgPool,
     /// Sets the time before each request. A pool would add two round trips for its pings.
     clock: PgConnection,
@@ -44,20 +39,16 @@ const SERVER: &str = "
     CREATE OR REPLACE FUNCTION n_and_i.server_1() RETURNS text LANGUAGE sql AS $$
         SELECT test_server FROM test_state $$";
 
-/// Installs a schema whose clock and server id the test sets.
-async fn install(pool: &PgPool, schema: &str) {
-    let schema = schema.replace(CLOCK, "(SELECT test_micros FROM test_state)");
-    // Keep the registry from upgrading these functions to ones with the real clock.
-    let schema = schema.replace("DECLARE\n", "DECLARE -- schema_revision CONSTANT int := 999\n");
+/// Installs the schema with a clock and a server id that the test sets.
+async fn install(pool: &PgPool) {
+    let schema = PostgresRegistry::SCHEMA.replace(CLOCK, "(SELECT test_micros FROM test_state)");
     assert!(!schema.contains("clock_timestamp"));
     execute(pool, &format!("{schema}{SERVER}")).await;
 }
 
-type Subject = Both;
+store_tests!(Both);
 
-store_tests!(Subject);
-
-impl<const MIXED: bool> Default for Both<MIXED> {
+impl Default for Both {
     fn default() -> Self {
         block_on(async {
             let database = Database::new();
@@ -65,14 +56,12 @@ impl<const MIXED: bool> Default for Both<MIXED> {
             let state = "CREATE UNLOGGED TABLE test_state AS SELECT 0::bigint AS test_micros, '' AS test_server";
             execute(&pool, state).await;
             let registry = PostgresRegistry::connect(&pool).await.unwrap();
-            install(&pool, PostgresRegistry::SCHEMA).await;
+            install(&pool).await;
             Self {
-                rollout: Rollout::default(),
                 table: None,
                 notes: Notes::default(),
                 versions: Versions::default(),
                 random: Random(1),
-                is_released: false,
                 pool,
                 clock: PgConnection::connect(&database.url()).await.unwrap(),
                 registry,
@@ -103,7 +92,7 @@ impl Versions {
     }
 }
 
-impl<const MIXED: bool> Both<MIXED> {
+impl Both {
     /// Sets the time and the server id that the functions see.
     fn set_server(&mut self, at: ServerTime, server: u128) {
         let set = sqlx::query("UPDATE test_state SET test_micros = $1, test_server = $2");
@@ -154,7 +143,7 @@ impl<const MIXED: bool> Both<MIXED> {
     }
 }
 
-impl<const MIXED: bool> Store for Both<MIXED> {
+impl Store for Both {
     type State = (Option<Table>, Notes, String);
 
     fn answer(
@@ -168,30 +157,15 @@ impl<const MIXED: bool> Store for Both<MIXED> {
         let mut expected =
             Table::answer_by_server_clock(&mut self.table, terms, request, at, server);
         self.notes.annotate(self.table.as_ref(), request.worker, &mut expected);
-        // Workers share the functions, so each one installs its version when it starts.
-        if MIXED
-            && request.era.is_none()
-            && self.rollout.is_released(request.worker) != self.is_released
-        {
-            self.is_released = !self.is_released;
-            let schema = if self.is_released { RELEASED_SCHEMA } else { PostgresRegistry::SCHEMA };
-            // Otherwise the registry would bypass the released functions.
-            let entry_points =
-                "DROP FUNCTION IF EXISTS n_and_i.annotate_1, n_and_i.serve_renewal_1";
-            block_on(execute(&self.pool, entry_points));
-            block_on(install(&self.pool, schema));
-        }
         self.set_server(at, server.unwrap());
         let found = block_on(self.registry.lease(&group(terms), request.clone()));
         let found = found.unwrap_or_else(|error| panic!("{error}: {request:?} {before:#?}"));
-        if !MIXED {
-            if let (Answer::Renewed(found), Answer::Renewed(expected)) = (&found, &mut expected) {
-                self.versions.translate(expected.version.as_mut().unwrap(), found.version.unwrap());
-            }
-            assert_eq!(found, expected, "{request:?} at {at}: {before:#?}");
-            if let Some(request) = self.view_request(request) {
-                self.compare_view(terms, &request, at);
-            }
+        if let (Answer::Renewed(found), Answer::Renewed(expected)) = (&found, &mut expected) {
+            self.versions.translate(expected.version.as_mut().unwrap(), found.version.unwrap());
+        }
+        assert_eq!(found, expected, "{request:?} at {at}: {before:#?}");
+        if let Some(request) = self.view_request(request) {
+            self.compare_view(terms, &request, at);
         }
         found
     }
@@ -202,11 +176,6 @@ impl<const MIXED: bool> Store for Both<MIXED> {
         self.notes = Notes::default();
         self.versions = Versions::default();
         block_on(execute(&self.pool, "TRUNCATE n_and_i.groups_1, n_and_i.workers_1"));
-    }
-
-    /// The released functions may serve any worker, and a real worker gets no plan from them.
-    fn can_steer(&mut self, _: WorkerId) -> bool {
-        !MIXED
     }
 
     fn state(&mut self) -> Self::State {
@@ -255,7 +224,7 @@ fn a_registry_rollback_to_a_workers_outdated_partition_claim_is_detected() {
 
 #[test]
 fn view_versions_and_stamps_never_repeat_even_after_a_rollback() {
-    histories::write_stamps(|both: &mut Subject, request, at| {
+    histories::write_stamps(|both: &mut Both, request, at| {
         both.set_server(at, 1);
         block_on(both.registry.view(&group(world::terms(12)), request.clone())).unwrap()
     });
@@ -273,31 +242,13 @@ fn the_sql_function_matches_the_reference_table_with_random_group_parameters() {
 }
 
 #[test]
-#[ignore = "long search"]
-fn a_version_upgrade_and_its_rollback_pause_no_worker() {
-    histories::upgrade_and_roll_back::<Both<true>>();
-}
-
-#[test]
-#[ignore = "long search"]
-fn workers_drain_and_resume_beside_workers_of_the_released_version() {
-    histories::drain_during_a_rollout::<Both<true>>();
-}
-
-#[test]
 fn the_last_worker_to_drain_sees_zero_members_even_if_another_has_just_left() {
     histories::drain_beside_a_vacancy::<Both>();
 }
 
 #[test]
-#[ignore = "long search"]
-fn mixed_versions_stay_exclusive_under_faults() {
-    histories::misbehave::<Both<true>>(1, 60, |_| true);
-}
-
-#[test]
 fn creating_a_group_deletes_other_groups_only_after_a_day_without_requests() {
-    let both = Subject::default();
+    let both = Both::default();
     for (name, seconds, left) in [("a", 1_000, "a"), ("b", 4_600, "ab"), ("c", 88_000, "bc")] {
         let start = format!(
             "UPDATE test_state SET test_micros = {seconds}000000;
@@ -311,7 +262,7 @@ fn creating_a_group_deletes_other_groups_only_after_a_day_without_requests() {
 
 #[test]
 fn an_owner_of_excess_partitions_renews_on_the_fast_path_only_with_a_placement_plan() {
-    let (mut both, at) = (Subject::default(), ServerTime::from_micros(1_800_000_000_000_000));
+    let (mut both, at) = (Both::default(), ServerTime::from_micros(1_800_000_000_000_000));
     let Request { worker, era, revision, .. } = histories::owner_above_target(&mut both, at);
     let era = era.unwrap();
     for (number, is_planned, start) in [(20, true, "same "), (21, false, "ok ")] {

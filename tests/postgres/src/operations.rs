@@ -12,7 +12,7 @@ use tracing::instrument::WithSubscriber;
 use super::connections::{proxied_pool_of, url, warns_of};
 use super::events::assert_documented;
 use super::owner::Owner;
-use super::upgrade::{DISK_FREED, DISK_FULL, RELEASED_SCHEMA};
+use super::upgrade::{DISK_FREED, DISK_FULL};
 use super::{Database, ask, execute, pool};
 
 #[tokio::test]
@@ -82,14 +82,11 @@ async fn a_saturated_pool_delays_neither_renewals_nor_reconnects() {
 /// Transaction 32,768 starts a page of the commit log, so it writes WAL although the tables are
 /// unlogged.
 #[tokio::test]
-async fn an_absent_synchronous_standby_blocks_nothing_even_on_the_released_schema() {
+async fn an_absent_synchronous_standby_blocks_nothing() {
     let server = PostgresServer::start_with(&["synchronous_standby_names=away", "autovacuum=off"]);
     let admin = pool(&server.url("postgres"), 1);
     let mut owner = Owner::start(&admin).await;
     execute(&admin, "SET synchronous_commit = local").await;
-    // Otherwise the registry would bypass the released functions.
-    execute(&admin, "DROP FUNCTION n_and_i.annotate_1, n_and_i.serve_renewal_1").await;
-    execute(&admin, RELEASED_SCHEMA).await;
     let advance = "DO $$ BEGIN WHILE txid_current() < 32764 LOOP COMMIT; END LOOP; END $$";
     execute(&admin, advance).await;
     for _ in 0..10 {

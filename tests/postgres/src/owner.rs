@@ -51,6 +51,12 @@ impl Owner {
     /// Asserts that the next request reveals data loss, and that the one after it gets all
     /// partitions back.
     pub(crate) async fn assert_reclaims(&mut self) {
+        self.assert_learns_of_data_loss().await;
+        self.assert_claims().await;
+    }
+
+    /// Asserts that the next request reveals data loss, and prepares to claim all partitions.
+    pub(crate) async fn assert_learns_of_data_loss(&mut self) {
         let answer = self.send().await.unwrap();
         let Answer::NewEra { era, .. } = answer else { panic!("{answer:?}") };
         self.request.era = Some(era);
@@ -58,6 +64,10 @@ impl Owner {
         self.request.over = 0;
         self.request.says = Says::Claims;
         self.request.had = PartitionSet::all(5);
+    }
+
+    /// Asserts that the next request gets the claimed partitions back.
+    pub(crate) async fn assert_claims(&mut self) {
         assert_eq!(self.renew().await.has.unwrap().partitions, self.request.had);
 
         self.request.says = Says::Stays;

@@ -14,7 +14,7 @@ use tempfile::NamedTempFile;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::upgrade::RELEASED_SCHEMA;
+use super::schemas::{REVISION_1, SqlWorker};
 use super::{Database, ask, comes_true, execute};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -60,15 +60,9 @@ impl Site {
         assert!(output.status.success() || finished, "{output:?}");
     }
 
+    /// Replaces the schema by an empty one of revision 1. A running worker would upgrade it.
     async fn downgrade(&self) {
-        let drop_routines = "DO $$ BEGIN EXECUTE (
-            SELECT 'DROP ROUTINE ' || string_agg(oid::regprocedure::text, ', ') || ' CASCADE' FROM pg_proc
-            WHERE pronamespace = 'n_and_i'::regnamespace AND proname NOT IN ('lease_1', 'renew_1', 'clock_1', 'server_1')
-        ); END $$";
-        let drop_columns = "ALTER TABLE n_and_i.groups_1 DROP note_stamp, DROP command_stamp,
-                DROP plan_stamp, DROP plan_header, DROP plan_body;
-            ALTER TABLE n_and_i.workers_1 DROP note_number, DROP note, DROP command, DROP part_stamp, DROP part";
-        execute(&self.pool, &format!("{drop_columns}; {drop_routines}; {RELEASED_SCHEMA}")).await;
+        execute(&self.pool, &format!("DROP SCHEMA n_and_i CASCADE; {REVISION_1}")).await;
     }
 
     /// Sends a worker's next request to a group that never expires during a test, and applies the
@@ -118,21 +112,24 @@ impl Site {
 enum Dump {
     SameEra,
     EarlierEra,
-    ReleasedSchema,
+    OldSchema,
 }
 
 async fn restore_under_live_workers(site: &Site, dump: Dump, options: &[&str]) {
     let config = Config::new("live", INTERVAL).unwrap().with_partitions(12).unwrap();
     let config = config.with_standby(Duration::ZERO);
     let mut group = Group::of(&config);
-    let dumped = [(); 2].map(|()| group.join(site.registry.clone(), &config));
-    group.settled().await;
-    if dump == Dump::ReleasedSchema {
+    if dump == Dump::OldSchema {
         site.downgrade().await;
-    }
-    site.dump().await;
-    for worker in dumped {
-        group.leave(worker).await;
+        SqlWorker::start(&site.pool, "'{live}', 1000, 12").await;
+        site.dump().await;
+    } else {
+        let dumped = [(); 2].map(|()| group.join(site.registry.clone(), &config));
+        group.settled().await;
+        site.dump().await;
+        for worker in dumped {
+            group.leave(worker).await;
+        }
     }
     if dump != Dump::SameEra {
         execute(&site.pool, "DELETE FROM n_and_i.groups_1").await;
@@ -188,8 +185,8 @@ async fn restoring_a_dump_from_the_current_epoch_gives_no_partition_two_owners()
 
 #[tokio::test]
 #[ignore = "real fault scenario"]
-async fn restoring_a_dump_of_the_released_schema_gives_no_partition_two_owners() {
-    restore_in_every_mode(Dump::ReleasedSchema).await;
+async fn restoring_a_dump_of_an_old_schema_gives_no_partition_two_owners() {
+    restore_in_every_mode(Dump::OldSchema).await;
 }
 
 #[tokio::test]
@@ -209,9 +206,10 @@ async fn the_restored_row_of_an_evicted_worker_neither_renews_nor_frees_partitio
 async fn restoring_a_recent_dump_into_emptied_tables_is_detected_only_if_triggers_run() {
     for has_trigger in [true, false] {
         let site = Site::new().await;
+        // Revision 1 has no trigger, so the upgrade must add it.
         site.downgrade().await;
-        let mut evicted = site.take_over(1).await;
         PostgresRegistry::connect(&site.pool).await.unwrap();
+        let mut evicted = site.take_over(1).await;
         site.dump().await;
         site.take_over(2).await;
         execute(&site.pool, "DELETE FROM n_and_i.groups_1; DELETE FROM n_and_i.workers_1").await;

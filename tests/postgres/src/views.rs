@@ -1,35 +1,19 @@
-//! Tests views and notes across upgrades, missing privileges, restores and connection problems. The
-//! module `leases` compares their content with the reference table.
+//! Tests views and notes across missing privileges, restores and connection problems. The module
+//! `leases` compares their content with the reference table.
 
 use n_and_i::partitions::{Note, Proposal, Request, Says, View, ViewReply, ViewRequest};
 use n_and_i::{RegistrationError, Registry as _, WorkerId};
 use n_and_i_postgres::PostgresRegistry;
-use n_and_i_test_support::FaultProxy;
-use sqlx::PgPool;
 use tokio::task::JoinSet;
 
-use super::connections::{proxied_pool_of, url};
+use super::connections::proxied_pool_of;
 use super::owner::{Owner, group};
-use super::upgrade::{RELEASED_SCHEMA, database_with};
-use super::{Database, ask, comes_true, execute, pool, try_to_ask, waiting_for};
+use super::refusals::refusal;
+use super::upgrade::database_with;
+use super::{comes_true, execute, waiting_for};
 
 impl Owner {
-    /// Renews with the statement of release 601fc46, and checks that the reply has that release's
-    /// format.
-    async fn renew_as_released(&mut self, pool: &PgPool) -> sqlx::Result<()> {
-        self.request.number += 1;
-        let Request { worker, number, era, revision, .. } = self.request;
-        let era = era.unwrap();
-        let sql = format!(
-            "SELECT n_and_i.renew_1('{{x}}',1000000,5,'{worker}',{number},'{era}',{revision},1)"
-        );
-        let reply = try_to_ask(pool, &sql).await?;
-        let words: Vec<_> = reply.split(' ').collect();
-        assert!(matches!(words[..], ["same", _, _, "1"] | ["ok", .., "-", "-"]), "{reply}");
-        Ok(())
-    }
-
-    async fn view(&self, request: ViewRequest) -> Result<ViewReply, RegistrationError> {
+    pub(crate) async fn view(&self, request: ViewRequest) -> Result<ViewReply, RegistrationError> {
         self.registry.view(&group("", "x"), request).await
     }
 
@@ -45,7 +29,7 @@ impl Owner {
     }
 
     /// Publishes a note, and checks that the next renewal and the view agree on it.
-    async fn assert_publishes(&mut self, number: u64, text: &str) {
+    pub(crate) async fn assert_publishes(&mut self, number: u64, text: &str) {
         let reply = self.view(self.publish(number, text)).await.unwrap();
         assert_eq!(reply, ViewReply::Published { note: number });
         let (renewed, view) = (self.renew().await, self.read().await);
@@ -55,99 +39,37 @@ impl Owner {
         );
         assert_eq!(view.workers[0].note, Note::new(number, text).ok());
     }
-
-    async fn assert_outdated(&mut self) {
-        for request in [self.publish(1, "a"), ViewRequest::Read, ViewRequest::Version] {
-            let error = self.view(request).await.unwrap_err();
-            assert!(matches!(error, RegistrationError::Configuration(_)), "{error}");
-            assert!(error.to_string().contains("run PostgresRegistry::SCHEMA"), "{error}");
-            assert_eq!(self.renew().await.has, None);
-        }
-    }
-}
-
-/// Returns a released schema, its owner's pool, and the pool of a user with the grants of that
-/// release.
-pub(crate) async fn released_database() -> (Database, PgPool, PgPool) {
-    let (database, admin) = database_with(RELEASED_SCHEMA).await;
-    let (user, pool) = database.user().await;
-    let grant = format!(
-        "GRANT USAGE ON SCHEMA n_and_i TO {user};
-        GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA n_and_i TO {user}"
-    );
-    execute(&admin, &grant).await;
-    (database, admin, pool)
 }
 
 #[tokio::test]
-async fn views_fail_on_an_old_schema_and_work_after_an_upgrade_without_a_grant_or_restart() {
-    let (_database, admin, pool) = released_database().await;
-    let mut owner = Owner::start(&pool).await;
-    owner.assert_outdated().await;
-    assert_eq!(owner.registry.groups("").await.unwrap(), ["x"]);
-
-    // Requests are in flight during the upgrade, and their sessions have cached the old row types.
-    let installer = admin.clone();
-    let upgrade = tokio::spawn(async move {
-        let columns = "SELECT count(*)::text FROM pg_attribute WHERE attname = 'note_stamp'";
-        while ask(&installer, columns).await == "0" {
-            execute(&installer, PostgresRegistry::SCHEMA).await;
-        }
-    });
-    while !upgrade.is_finished() {
-        // A slow upgrade holds its table lock for longer than a renewal waits.
-        if let Err(error) = owner.renew_as_released(&pool).await {
-            assert!(error.to_string().contains("lock timeout"), "{error}");
-        }
-    }
-    upgrade.await.unwrap();
-    owner.assert_publishes(1, "a").await;
-    owner.renew_as_released(&pool).await.unwrap();
-
-    execute(&admin, RELEASED_SCHEMA).await;
-    owner.renew_as_released(&pool).await.unwrap();
-    owner.assert_publishes(2, "after a rollback").await;
-}
-
-#[tokio::test]
-async fn a_running_worker_receives_a_drain_command_after_a_schema_upgrade() {
-    let (_database, admin, pool) = released_database().await;
-    let mut owner = Owner::start(&pool).await;
-    for _ in 0..4 {
-        assert_eq!(owner.renew().await.advice.command, None);
-    }
-    let operator = PostgresRegistry::connect(&admin).await.unwrap();
-    let (era, worker) = (owner.request.era.unwrap(), owner.request.worker);
-    let drain = ViewRequest::Command { era, expected: 0, worker, drain: true };
-    operator.view(&group("", "x"), drain).await.unwrap();
-    for _ in 0..4 {
-        owner.renew().await;
-    }
-    assert!(owner.renew().await.advice.command.is_some_and(|command| command.drain));
-}
-
-#[tokio::test]
-async fn a_user_who_may_not_call_the_functions_for_notes_renews_in_one_round_trip_and_reads() {
-    let (database, admin) = database_with(PostgresRegistry::SCHEMA).await;
-    let (user, reader) = database.user().await;
+async fn a_user_who_may_not_call_a_function_for_notes_is_told_the_grant_and_can_still_read() {
+    let (database, admin) = database_with("").await;
     let grants = "GRANT USAGE ON SCHEMA n_and_i TO PUBLIC;
-        GRANT ALL ON ALL TABLES IN SCHEMA n_and_i TO PUBLIC;
-        REVOKE EXECUTE ON FUNCTION n_and_i.annotate_1, n_and_i.version_1 FROM PUBLIC";
+        GRANT ALL ON ALL TABLES IN SCHEMA n_and_i TO PUBLIC";
+    let mut owner = Owner::start(&admin).await;
     execute(&admin, grants).await;
-    let proxy = FaultProxy::start(database.port());
-    let url = url(&proxy, database.name()).replace("postgres@", &format!("{user}@"));
-    let mut owner = Owner::start(&pool(&url, 1)).await;
-    owner.registry.groups("").await.unwrap();
-    let before = proxy.requests();
-    for _ in 0..8 {
-        owner.assert_renews().await;
-        owner.registry.groups("").await.unwrap();
-    }
-    assert_eq!(proxy.requests() - before, 16);
+    let (_, pool) = database.user().await;
+    owner.registry = PostgresRegistry::connect(&pool).await.unwrap();
 
-    let mut connection = reader.acquire().await.unwrap();
-    let view = PostgresRegistry::read_view(&mut connection, &group("", "x")).await.unwrap();
-    assert_eq!(view.unwrap().workers[0].partitions.len(), 5);
+    let remedy = "GRANT EXECUTE ON ALL ROUTINES IN SCHEMA n_and_i TO worker";
+    for function in ["annotate_1", "version_1"] {
+        execute(&admin, &format!("REVOKE EXECUTE ON FUNCTION n_and_i.{function} FROM PUBLIC"))
+            .await;
+        // A request that is not a plain renewal calls both functions.
+        owner.request.says = Says::Claims;
+        let running = owner.send().await.unwrap_err();
+        assert!(matches!(running, RegistrationError::Configuration(_)), "{running:?}");
+        for error in [running.to_string(), refusal(&pool).await] {
+            assert!(error.contains(function) && error.contains(remedy), "{error}");
+        }
+        let mut connection = pool.acquire().await.unwrap();
+        let view = PostgresRegistry::read_view(&mut connection, &group("", "x")).await.unwrap();
+        assert_eq!(view.unwrap().workers[0].partitions.len(), 5);
+
+        execute(&admin, &remedy.replace("worker", "PUBLIC")).await;
+        owner.request.says = Says::Stays;
+        owner.assert_renews().await;
+    }
 }
 
 #[tokio::test]
@@ -166,21 +88,6 @@ async fn a_plan_and_a_command_with_damaged_stamps_are_replaced() {
         let reply = owner.view(write).await;
         assert!(matches!(reply, Ok(ViewReply::Accepted { .. })), "{reply:?}");
     }
-}
-
-#[tokio::test]
-async fn an_upgrade_during_a_dump_is_completed_afterwards() {
-    let (_database, pool) = database_with(RELEASED_SCHEMA).await;
-    let mut dump = pool.begin().await.unwrap();
-    let lock = "LOCK n_and_i.groups_1, n_and_i.workers_1 IN ACCESS SHARE MODE";
-    sqlx::raw_sql(lock).execute(&mut *dump).await.unwrap();
-    let mut owner = Owner::start(&pool).await;
-    owner.assert_outdated().await;
-    dump.commit().await.unwrap();
-    owner.assert_publishes(1, "a").await;
-    // Release a partition to take the slow path, which has cached the old row types too.
-    owner.request.returns = "0".parse().unwrap();
-    assert_eq!(owner.renew().await.note, 1);
 }
 
 #[tokio::test]

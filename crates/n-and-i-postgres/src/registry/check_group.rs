@@ -31,7 +31,7 @@ impl PostgresRegistry {
     pub async fn check_group(&self, group: &Group) -> Result<(), RegistrationError> {
         limits::check(group)?;
         let request = Request::new(WorkerId::from_u128(0), Says::StandsBy);
-        let statement = request::statement(group, &request, request::Format::Basic);
+        let statement = request::statement(group, &request);
         if limits::always_fits(group) {
             return Ok(());
         }

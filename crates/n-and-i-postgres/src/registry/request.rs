@@ -3,22 +3,12 @@
 use n_and_i::partitions::{Answer, PartitionSet, Request, Says, Seen};
 use n_and_i::{Group, RegistrationError, wire};
 
-use crate::transaction::LOCK_TIMEOUT;
-
-/// Which reply a request asks for.
-#[derive(Clone, Copy)]
-pub(crate) enum Format {
-    /// The reply that every revision of the schema gives. The request omits `planned`, `is_drained`
-    /// and `overdue`.
-    Basic,
-    /// Like `Basic`, but the reply to a renewal also includes the version of the group's view, and
-    /// the sequence number of the note that the calling worker has published.
-    Annotated,
-}
-
 /// Returns the SQL for one request. It runs as a single transaction, even behind a pooler. The
 /// group must have passed `limits::check`.
-pub(crate) fn statement(group: &Group, request: &Request, format: Format) -> String {
+///
+/// The reply to a renewal is *annotated*: it also includes the version of the group's view, and the
+/// sequence number of the note that the calling worker has published.
+pub(crate) fn statement(group: &Group, request: &Request) -> String {
     let tag = literal(stored_name(group));
     let length = group.interval().as_millis();
     let worker = request.worker;
@@ -33,12 +23,7 @@ pub(crate) fn statement(group: &Group, request: &Request, format: Format) -> Str
         let is_planned = request.planned.is_some();
         let arguments =
             format!("{tag},{length},{partitions},'{worker}',{number},'{era}',{revision},{over}");
-        return match format {
-            Format::Basic => format!("SELECT n_and_i.renew_1({arguments})"),
-            Format::Annotated => {
-                format!("SELECT n_and_i.serve_renewal_1({arguments},true,{is_planned})")
-            }
-        };
+        return format!("SELECT n_and_i.serve_renewal_1({arguments},true,{is_planned})");
     }
     let says = match request.says {
         Says::StandsBy => "stands by",
@@ -56,16 +41,11 @@ pub(crate) fn statement(group: &Group, request: &Request, format: Format) -> Str
         "({group_name},{length},{partitions},{worker},{number},{era},{revision},{over},{says},{token},x{returns},x{had},{silent},{name})"
     );
     let row = literal(&row);
-    match format {
-        Format::Basic => format!("{LOCK_TIMEOUT}SELECT n_and_i.lease_1({row})"),
-        Format::Annotated => {
-            let planned = request.planned.as_ref().map(|set| format!("'x{}'", bits(set)));
-            let planned = planned.as_deref().unwrap_or("NULL");
-            let is_drained = request.is_drained;
-            let lease = format!("n_and_i.serve_lease_1({row},{planned},{is_drained},{overdue})");
-            format!("{LOCK_TIMEOUT}SELECT n_and_i.annotate_1({tag},'{worker}',{lease})")
-        }
-    }
+    let planned = request.planned.as_ref().map(|set| format!("'x{}'", bits(set)));
+    let planned = planned.as_deref().unwrap_or("NULL");
+    let is_drained = request.is_drained;
+    let lease = format!("n_and_i.serve_lease_1({row},{planned},{is_drained},{overdue})");
+    format!("SELECT n_and_i.annotate_1({tag},'{worker}',{lease})")
 }
 
 /// Returns the group's tag without its trailing colon.
@@ -151,11 +131,13 @@ mod tests {
             let config = Config::new(name, Duration::from_secs(1)).unwrap();
             let request = Request::new(WorkerId::from_u128(1), Says::Stays);
             crate::registry::limits::check(config.group())
-                .map(|()| statement(config.group(), &request, Format::Basic))
+                .map(|()| statement(config.group(), &request))
         };
         let statement = of(r#"o'clock\""#).unwrap();
-        let start = r#"SELECT n_and_i.lease_1(E'("{o''clock\\\\\\"}",1000,0,"#;
-        assert!(statement.starts_with(&format!("{LOCK_TIMEOUT}{start}")), "{statement}");
+        let name = r#"SELECT n_and_i.annotate_1(E'{o''clock\\"}',"#;
+        assert!(statement.starts_with(name), "{statement}");
+        let row = r#"n_and_i.serve_lease_1(E'("{o''clock\\\\\\"}",1000,0,"#;
+        assert!(statement.contains(row), "{statement}");
         let error = of("a\0b").unwrap_err().to_string();
         assert!(error.contains(r#"name is "a\0b", must not contain"#), "{error}");
     }

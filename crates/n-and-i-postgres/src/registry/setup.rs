@@ -1,6 +1,6 @@
 //! Checks a database, and creates or upgrades the schema.
 
-use sqlx::{AssertSqlSafe, PgConnection, Row};
+use sqlx::{AssertSqlSafe, Error, PgConnection, Row};
 
 use super::TARGET;
 use super::probe::probe;
@@ -11,28 +11,28 @@ use crate::transaction::LOCAL_COMMIT;
 /// What the setup has learnt about the database. It determines the SQL of later requests.
 pub(super) struct Prepared {
     pub(super) is_strict: bool,
-    pub(super) is_outdated: bool,
 }
 
 /// Prepares the database for workers.
 pub(super) async fn run(connection: &mut PgConnection) -> Result<Prepared, ConnectError> {
     let is_strict = inspect(connection).await?;
-    if let Err(missing) = probe(connection).await {
-        if !error::is_missing(&missing) {
-            return Err(ConnectError::refused(missing));
-        }
-        schema::create(connection).await.map_err(ConnectError::not_created)?;
-        probe(connection).await.map_err(ConnectError::refused)?;
+    match probe(connection).await {
+        Ok(()) => upgrade(connection).await?,
+        Err(failure) if error::is_incomplete(&failure) => complete(connection, &failure).await?,
+        Err(failure) => return Err(ConnectError::refused(failure)),
     }
-    let is_current = upgrade(connection).await?;
-    Ok(Prepared { is_strict, is_outdated: !is_current })
+    Ok(Prepared { is_strict })
 }
 
-/// Recreates a schema that was dropped while workers were running. Fails if an incompatible version
-/// of this crate has created its own tables in the meantime.
-pub(super) async fn repair(connection: &mut PgConnection) -> Result<(), ConnectError> {
+/// Repairs a schema that was dropped, or replaced by an older one, while workers were running.
+/// `failure` is the error that has revealed this. Fails if an incompatible version of this crate has
+/// created its own tables in the meantime.
+pub(super) async fn repair(
+    connection: &mut PgConnection,
+    failure: &Error,
+) -> Result<(), ConnectError> {
     inspect(connection).await?;
-    schema::create(connection).await.map_err(ConnectError::not_created)
+    complete(connection, failure).await
 }
 
 /// Returns whether the default isolation level differs from `READ COMMITTED`.
@@ -56,19 +56,45 @@ pub(super) async fn inspect(connection: &mut PgConnection) -> Result<bool, Conne
     }
 }
 
-/// Upgrades outdated functions. A permanent refusal is only a warning, because the old functions
-/// still serve requests. Returns whether the functions are current now.
-async fn upgrade(connection: &mut PgConnection) -> Result<bool, ConnectError> {
+/// Upgrades the functions if they have an older revision.
+pub(super) async fn upgrade(connection: &mut PgConnection) -> Result<(), ConnectError> {
+    let outdated = schema::outdated_revision(connection).await.map_err(ConnectError::refused)?;
+    let Some(revision) = outdated else { return Ok(()) };
+    schema::upgrade(connection).await.map_err(|source| ConnectError::outdated(revision, source))
+}
+
+/// Adds the table, function or column that `failure` reports as missing, and upgrades the functions.
+async fn complete(connection: &mut PgConnection, failure: &Error) -> Result<(), ConnectError> {
+    let outdated = schema::outdated_revision(connection).await.map_err(ConnectError::refused)?;
+    if let Some(revision) = outdated {
+        let created = schema::create(connection).await;
+        created.map_err(|source| ConnectError::outdated(revision, source))?;
+    } else if error::is_missing_column(failure) {
+        // Every worker can retry this for as long as a dump runs. Replacing the functions each time
+        // would bloat the catalog, because the dump also keeps dead rows from being removed.
+        schema::add_note_columns(connection).await.map_err(ConnectError::refused)?;
+    } else {
+        schema::create(connection).await.map_err(ConnectError::not_created)?;
+    }
+
+    // The SQL skips the columns without an error, if the tables are locked or belong to another
+    // role. Only in the first case can a retry help.
+    let Err(source) = probe(connection).await else { return Ok(()) };
+    if error::is_missing_column(&source)
+        && !schema::owns_tables(connection).await.map_err(ConnectError::refused)?
+    {
+        return Err(ConnectError::outdated(schema::REVISION, source));
+    }
+    Err(ConnectError::refused(source))
+}
+
+/// Logs the SQL that upgrades the schema, if `error` says that this user cannot. The SQL is too long
+/// for an error message, and a user of the command line has no other way to get it.
+pub(super) fn warn_if_outdated(error: &ConnectError) {
     const REMEDY: &str = "as the owner of the schema n_and_i, run the SQL in this warning's `sql` field, \
         which is the text of PostgresRegistry::SCHEMA";
-    let outdated = schema::outdated_revision(connection).await.map_err(ConnectError::refused)?;
-    let Some(installed) = outdated else { return Ok(true) };
-    let Err(source) = schema::upgrade(connection).await else { return Ok(true) };
-    let error = ConnectError::Refused { source, advice: "" };
+    let ConnectError::Outdated { revision: installed, source, sql } = error else { return };
     let expected = schema::REVISION;
-    if error.is_transient() {
-        return Err(error);
-    }
-    tracing::warn!(target: TARGET, installed, expected, %error, remedy = REMEDY, sql = %schema::SQL, "PostgreSQL schema is outdated");
-    Ok(false)
+    let error = error::text(source);
+    tracing::warn!(target: TARGET, installed, expected, error, remedy = REMEDY, %sql, "PostgreSQL schema is outdated");
 }

@@ -9,7 +9,7 @@ use n_and_i::partitions::{
 use n_and_i::{Group, ServerTime, WorkerId, wire};
 use sqlx::Error;
 
-use super::request::{Format, literal, partitions, stored_name};
+use super::request::{literal, partitions, stored_name};
 
 // The columns that `view/read.sql` selects from a schema with notes.
 const VERSION: &str = "n_and_i.version_1(mine.era, mine.shape, mine.token, mine.note_stamp, mine.free || mine.unknown)";
@@ -40,7 +40,7 @@ pub(crate) fn statement(group: &Group, request: &ViewRequest) -> Option<String> 
         ViewRequest::ReadPart { worker } => {
             format!("SELECT n_and_i.read_part_1({name},'{worker}')")
         }
-        ViewRequest::Read => read(group, Format::Annotated),
+        ViewRequest::Read => read(group),
         ViewRequest::Version => format!("SELECT 'version ' || n_and_i.read_version_1({name})"),
         ViewRequest::ReadChanges { token, workers, .. } => read_changes(&name, *token, workers),
         _ => return None,
@@ -65,13 +65,19 @@ fn bigint(stamp: u64) -> i64 {
     i64::try_from(stamp).unwrap_or(-1)
 }
 
-/// Returns the SQL that reads the view. In the basic format, the view has no notes, and its version
-/// changes each time the server answers a worker.
-pub(crate) fn read(group: &Group, format: Format) -> String {
-    let (version, plan, note) = match format {
-        Format::Basic => ("mine.era || '/' || mine.answers", "NULL".into(), "NULL"),
-        Format::Annotated => (VERSION, format!("{PLAN}, {PLAN_BODY}"), NOTE),
-    };
+/// Returns the SQL that reads the view.
+pub(crate) fn read(group: &Group) -> String {
+    select(group, VERSION, &format!("{PLAN}, {PLAN_BODY}"), NOTE)
+}
+
+/// Returns SQL that reads the view without the functions and columns for notes, so that a tool can
+/// describe any revision of the schema. The view's version changes each time the server answers a
+/// worker.
+pub(crate) fn read_without_notes(group: &Group) -> String {
+    select(group, "mine.era || '/' || mine.answers", "NULL", "NULL")
+}
+
+fn select(group: &Group, version: &str, plan: &str, note: &str) -> String {
     let name = literal(stored_name(group));
     let workers = "n_and_i.workers_1";
     format!(
@@ -164,7 +170,7 @@ fn parse_group(words: &mut Words<'_>) -> Option<View> {
     if view.terms.interval_millis == 0 || view.terms.partitions > 1 << u16::BITS {
         return None;
     }
-    // The version starts with `<era>/<shape>/<token>`, except in the basic format.
+    // The version starts with `<era>/<shape>/<token>`, except in a view without notes.
     view.token = version.split('/').nth(2).and_then(|token| token.parse().ok());
     view.last_request = time(words)?;
     view.vacancies = number(words)?;
