@@ -240,3 +240,43 @@ impl<R: LeaseStore, O: LeaseStore> AnyRegistry for Guarded<R, O> {
         true
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use futures_lite::future::block_on;
+    use n_and_i_core::partitions::Says;
+
+    use super::*;
+    use crate::config::{Config, Partitions};
+    use crate::registry::MemoryRegistry;
+    use crate::runtime::Runtime;
+
+    struct NeverWakes;
+
+    impl Runtime for NeverWakes {
+        fn sleep(&self, _: Duration) -> impl Future<Output = ()> + Send {
+            std::future::pending()
+        }
+    }
+
+    #[test]
+    fn a_worker_may_own_nothing_before_its_first_request_and_while_the_old_group_runs() {
+        let config = Config::new("feeds", Duration::from_secs(3_600)).unwrap();
+        let group = config.with_partitions(4).unwrap().group;
+        let request = |id| partitions::Request::new(WorkerId::from_u128(id), Says::Stays);
+        let old = MemoryRegistry::new();
+        block_on(old.execute(&group, request(1))).unwrap();
+
+        // A move to the old group's own place needs no guard.
+        for (new, may_own) in [(MemoryRegistry::new(), false), (old.clone(), true)] {
+            let moved = Moved::<_, _, Partitions>::new(new, old.clone());
+            let guarded = Guarded::new(moved, Time::of(&Arc::new(NeverWakes)));
+            assert!(!guarded.may_own());
+            block_on(guarded.lease(&group, request(2))).unwrap();
+            assert_eq!(guarded.may_own(), may_own);
+        }
+    }
+}
