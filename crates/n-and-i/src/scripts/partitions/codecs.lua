@@ -132,8 +132,8 @@ function layout.encode_version(state, stamp, free, unknown)
 end
 
 -- Returns the log of grants with one more, which has raised the fencing token from `previous` to
--- `token`. The scripts of earlier releases log nothing. So if the log does not end with `previous`,
--- it has a gap, and starts over.
+-- `token`. The format allows a token to rise without an entry. So if the log does not end with
+-- `previous`, it has a gap, and starts over.
 function layout.append_grant(log, previous, id, token)
   -- The log keeps 100 grants.
   local start, max_length = format(' %016.0f', previous), 17 + 100 * 50
@@ -167,8 +167,8 @@ function layout.era_start(era)
   return match(era, '%-(%d+)') + 0
 end
 
--- Returns the field `group` in the format of the legacy protocol. A legacy worker reads these
--- terms, finds that they are not its own, and is refused.
+-- Returns the field `group`. A worker of another protocol reads these terms, finds that they are not
+-- its own, and is refused. The words after the terms are constant, but its script may parse them.
 function layout.encode_group(terms)
   return 'places ' .. terms .. ' - 0 0 0 0 - -1 0 - 0 0'
 end

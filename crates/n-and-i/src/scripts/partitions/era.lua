@@ -203,7 +203,8 @@ local function create_table()
     end
     return change_protocol(not is_error(guard) and layout.pairs_terms(guard), guard, false)
   end
-  -- A hash with this field, but without a table, belongs to a group of the legacy protocol.
+  -- A hash with this field, but without a table, belongs to a group of the legacy protocol, version 1,
+  -- whose workers may hold leases.
   local guard = call('HGET', key, 'group')
   if guard then
     return change_protocol(layout.legacy_terms(guard), guard, true)

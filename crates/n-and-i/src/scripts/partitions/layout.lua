@@ -1,6 +1,6 @@
 -- The encoding of the group's hash. Only this file and codecs.lua know the order or the width of a
--- stored value. Workers of earlier releases read `table` and the records by column, so the widths
--- must not change.
+-- stored value. `table` and the records are read by column, also by the workers of another release
+-- during a rollout, so the widths must not change.
 --
 --   table      the header: all that a plain renewal needs to know about the group
 --   more       the group's other counters
@@ -11,16 +11,14 @@
 --   s<slot>    a worker's id and name. Slots count from 0 without gaps, so a sweep can page through them.
 --   q<ticket>  the id of a worker in the standby queue
 --   grants     the latest grants: a fencing token, and then the worker and the token of each later one
---   group      a constant that makes workers of the other protocols refuse the group
+--   group      a constant that makes workers of any other protocol refuse the group
 --
 -- Only a group with notes, a plan or commands has the next fields. ../view/receipts.lua explains
--- receipts and tickets.
+-- receipts.
 --
 --   n<worker>  the text of a worker's note
 --   p<worker>  the text of a worker's part of the plan
---   v<worker>  a worker's receipt: its ticket, its note's number, its part's stamp and its command
---   t<ticket>  the id of the worker that got this ticket
---   tickets    the oldest ticket, and the next one to issue
+--   v<worker>  a worker's receipt: a ticket, its note's number, its part's stamp and its command
 --   stamp      rises with each published note
 --   plan       the plan's stamp and header
 --   body       the plan's body
@@ -125,8 +123,8 @@ local function join_advice(receipt, plan)
 end
 
 -- Returns the view's version, which tells a worker whether its cached list of owners is outdated.
--- It is a digest of the table, because workers of earlier releases would not raise a counter. A
--- grant raises the token, and a release, an eviction or a claim changes the unowned partitions.
+-- It is not stored, but is a digest of the table. A grant raises the token, and a release, an
+-- eviction or a claim changes the unowned partitions.
 local function join_version(era, generation, token, stamp, free, unknown)
   local version = era .. '/' .. generation .. '/' .. token .. '/' .. stamp_of(stamp)
   if free == '' and unknown == '' then

@@ -12,7 +12,7 @@ local function read_version(state)
 end
 
 -- Returns a worker's part of the plan, with its stamp. A worker without a record has none, even if
--- the script of an earlier release has left its fields behind.
+-- its other fields are still there.
 local function read_part(worker)
   local record, receipt, part = unpack(call('HMGET', key, 'w' .. worker, 'v' .. worker, 'p' .. worker))
   return 'part ' .. decode_receipt(record and receipt).part .. ' ' .. sanitize_text(record and part)
