@@ -40,7 +40,7 @@ pub(crate) async fn run() -> Result<(), Box<dyn Error>> {
 }
 
 async fn watch(device: u32, partition: Partition) {
-    while partition.live().await {
+    while partition.is_live() {
         let _timed_out = timeout(20 * STEP, poll(device, &partition)).await;
         partition.pause(4 * STEP).await;
     }
@@ -50,7 +50,7 @@ async fn watch(device: u32, partition: Partition) {
 async fn poll(device: u32, partition: &Partition) {
     let from = boot_time();
     let token = partition.token();
-    // The process may have stalled since `live` returned.
+    // The process may have stalled since `is_live` returned.
     if !partition.may_finish() {
         return;
     }

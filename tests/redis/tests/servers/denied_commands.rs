@@ -10,7 +10,7 @@ use n_and_i::{Group, HandOff, IdempotencyKey, RegistrationError, Request, Stamp,
 use n_and_i_core::{Instant, Machine, Output, partitions};
 use n_and_i_test_support::RedisServer;
 
-use super::{group, virtual_time};
+use super::{group, server_error, virtual_time};
 
 const INTERVAL: Duration = Duration::from_secs(600);
 const STEPS_PER_INTERVAL: u32 = 8;
@@ -135,10 +135,8 @@ fn deny(server: &RedisServer, command: &str, denial: Denial, group: &Group, new_
             denial == Denial::WithAllLaterCommands && (DENIAL_BEGINS..DENIAL_ENDS).contains(&step);
         let mut eval = |call: Call| {
             let script = if is_cut { &cut_at(command, call.script.text) } else { call.script.text };
-            virtual_time::try_eval(&mut connection, script, &call, at).map_err(|error| {
-                let words = [error.code(), error.detail()].map(Option::unwrap_or_default);
-                scripts::server_error(words.join(" "))
-            })
+            virtual_time::try_eval(&mut connection, script, &call, at)
+                .map_err(|error| server_error(&error))
         };
         owned.clear();
         for (index, worker) in workers.iter_mut().enumerate() {
@@ -206,16 +204,6 @@ fn calls_of_machine(group: &Group) -> [Call; 2] {
 fn pairs_survive_each_denied_command() {
     let group = group("denied", INTERVAL, None);
     deny_each(&group, &calls_of_machine(&group), with_pairs);
-}
-
-#[test]
-#[ignore = "long run in virtual time"]
-fn the_legacy_protocol_survives_each_denied_command() {
-    let server = RedisServer::start();
-    let group = group("denied", INTERVAL, Some(TASKS.into()));
-    for command in commands_of(&calls_of_machine(&group)) {
-        deny(&server, command, Denial::ByAcl, &group, with_pairs);
-    }
 }
 
 /// The view script is left out, because no lease depends on what it writes.

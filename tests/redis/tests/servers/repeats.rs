@@ -10,15 +10,10 @@ use n_and_i::{
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{RedisServer, check_blips_cost_nothing};
 
-const RELEASED_SCRIPTS: [&str; 2] = [
-    include_str!("../../../released/scripts/pairs.lua"),
-    include_str!("../../../released/scripts/pairs-869f397.lua"),
-];
+use crate::echoes::{self, eval_command};
+use crate::previous::Version;
 
-/// The first released script that writes receipts.
-const SCRIPT_BBE39788: &str = include_str!("../../../released/scripts/pairs-bbe39788.lua");
-
-/// The permissions that every release has documented for pairs.
+/// The permissions that the manual lists for pairs.
 const ACL: &str = "ACL SETUSER worker on >password ~{repeats}:* -@all +eval +evalsha +time +info \
                    +get +hget +hset +hdel +pexpire +hgetall +set +setrange +incr";
 
@@ -42,12 +37,11 @@ impl OpenInterval {
         Request::new(&self.group, Stamp::from_u128(self.stamps.get()), not_after)
     }
 
-    fn run(&self, script: &str, call: &Call) -> Result<Reply, RegistrationError> {
+    fn run(&self, version: Version, call: &Call) -> Result<Reply, RegistrationError> {
         let url = format!("redis://worker:password@127.0.0.1:{}", self.server.port());
         let mut connection = redis::Client::open(url).unwrap().get_connection().unwrap();
-        let mut command = redis::cmd("EVAL");
-        command.arg(script).arg(1).arg(&call.key).arg(&call.arguments);
-        let answer: String = command.query(&mut connection).unwrap();
+        let command = eval_command(version.script(call), call);
+        let answer = echoes::query(command, &mut connection).unwrap();
         Ok(scripts::parse(&self.group, &answer)?.reply)
     }
 
@@ -61,12 +55,11 @@ impl OpenInterval {
         not_after: Option<ServerTime>,
     ) -> Result<Reply, RegistrationError> {
         let request = self.request(not_after).with_idempotency_key(IdempotencyKey::from_u128(key));
-        let call = Call::register(&request);
-        self.run(call.script.text, &call)
+        self.run(Version::Current, &Call::register(&request))
     }
 
-    fn register_released(&self, script: &str) -> Reply {
-        self.run(script, &Call::register(&self.request(None))).unwrap()
+    fn register_without_key(&self, version: Version) -> Reply {
+        self.run(version, &Call::register(&self.request(None))).unwrap()
     }
 
     fn counter_key(&self, reply: &Reply) -> String {
@@ -91,8 +84,8 @@ fn a_repeated_registration_gets_the_first_answer_with_the_current_time() {
     let open = OpenInterval::new();
     // The first opens the interval, and the second takes the fast path.
     let firsts = [open.register(1), open.register(2)];
-    for script in RELEASED_SCRIPTS {
-        open.register_released(script);
+    for version in Version::BOTH {
+        open.register_without_key(version);
     }
     // A worker of another implementation counts itself with a plain `INCR`.
     open.server.command::<u32>(&["INCR", &open.counter_key(&firsts[0])]);
@@ -108,12 +101,12 @@ fn a_repeated_registration_gets_the_first_answer_with_the_current_time() {
 }
 
 #[test]
-fn released_and_current_scripts_read_each_others_idempotency_records() {
-    let released: fn(&OpenInterval, u128) -> Reply = |open, key| {
+fn previous_and_current_scripts_read_each_others_idempotency_records() {
+    let previous: fn(&OpenInterval, u128) -> Reply = |open, key| {
         let request = open.request(None).with_idempotency_key(IdempotencyKey::from_u128(key));
-        open.run(SCRIPT_BBE39788, &Call::register(&request)).unwrap()
+        open.run(Version::Previous, &Call::register(&request)).unwrap()
     };
-    for [first, repeat] in [[released, OpenInterval::register], [OpenInterval::register, released]]
+    for [first, repeat] in [[previous, OpenInterval::register], [OpenInterval::register, previous]]
     {
         let open = OpenInterval::new();
         // The first opens the interval, and the second takes the fast path.
@@ -125,11 +118,11 @@ fn released_and_current_scripts_read_each_others_idempotency_records() {
 
 #[test]
 fn a_retried_registration_gets_a_new_index_after_the_counter_was_recreated() {
-    for script in RELEASED_SCRIPTS {
+    for version in Version::BOTH {
         let open = OpenInterval::new();
         let first = open.register(1);
         open.server.command::<u32>(&["DEL", &open.counter_key(&first)]);
-        let other = open.register_released(script);
+        let other = open.register_without_key(version);
         assert_eq!(other.index, first.index);
         assert_ne!(other.stamp, first.stamp);
 

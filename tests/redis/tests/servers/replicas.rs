@@ -8,7 +8,7 @@ use n_and_i::{Config, HandOff, RegistrationError, Registry, Timing, WorkerId};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{Group, RedisServer, Sharing, WritableReplica, quick_pairs};
 
-use super::refusals::{First, all, ask};
+use super::refusals::{all, ask};
 use super::{group, register};
 
 const WORKER: WorkerId = WorkerId::from_u128(1);
@@ -33,14 +33,13 @@ fn count_writes(server: &RedisServer) -> u64 {
     info.get("rdb_changes_since_last_save").unwrap()
 }
 
-/// Asserts that the error makes a worker reconnect, and gives its operator both remedies.
+/// Asserts that the error makes a worker reconnect, and tells its operator what to do.
 #[track_caller]
 fn assert_refused(error: RegistrationError) {
     let RegistrationError::NotExecuted(cause) = error else { panic!("{error:?}") };
     let text = cause.to_string();
     assert!(is_of_another_server(&text), "{text}");
-    let remedies = "connect to its primary. If no worker uses the primary, you can promote";
-    assert!(text.contains(remedies), "{text}");
+    assert!(text.contains("connect to its primary"), "{text}");
 }
 
 /// Lets `WORKER` join a group with partitions. Returns the group, and a view request of each kind
@@ -122,11 +121,7 @@ async fn the_error_of_a_read_only_replica_suggests_no_promotion() {
 #[tokio::test]
 async fn a_replica_that_denies_info_serves_no_new_worker_of_a_running_group() {
     let (server, registry) = start_writable();
-    let counted = [("pairs", None), ("legacy", Some(12))]
-        .map(|(name, count)| group(name, Timing::MAX_INTERVAL, count));
-    for group in &counted {
-        ask(&registry, group, First::Counted).await.unwrap();
-    }
+    register(&registry).await.unwrap();
     let (table, _) = join_lease_table(&registry).await;
     let Ok(ViewReply::View(view)) = registry.view(&table, ViewRequest::Read).await else {
         panic!("no view")
@@ -134,10 +129,7 @@ async fn a_replica_that_denies_info_serves_no_new_worker_of_a_running_group() {
     demote(&server);
     server.command::<()>(&["ACL", "SETUSER", "default", "-info"]);
 
-    let mut errors = Vec::new();
-    for group in &counted {
-        errors.push(ask(&registry, group, First::Counted).await.unwrap_err());
-    }
+    let mut errors = vec![register(&registry).await.unwrap_err()];
     let mut request = partitions::Request::new(WorkerId::from_u128(2), Says::Stays);
     request.era = Some(view.era);
     errors.push(registry.lease(&table, request).await.unwrap_err());

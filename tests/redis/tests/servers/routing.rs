@@ -1,39 +1,24 @@
-//! Owner lookups through Redis, in a group that includes a worker of release 601fc46.
+//! Owner lookups through Redis, in a group that includes a worker of the last release.
 
 use std::time::Duration;
 
-use n_and_i::partitions::{Answer, Request, Says, ViewReply, ViewRequest};
-use n_and_i::scripts::{self, Call};
-use n_and_i::{Group, LeaseStore, RegistrationError, Registry, WorkerId};
+use n_and_i::partitions::{Request, Says, ViewReply, ViewRequest};
+use n_and_i::{Registry, WorkerId};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{FaultProxy, RedisServer, check_redis_switchovers, check_routing};
 use n_and_i_tokio::discover;
 use n_and_i_tokio::routing::gateway;
-use redis::aio::MultiplexedConnection;
 
-/// Runs the released script, which knows nothing of notes and versions.
-pub(crate) struct Released(pub(crate) MultiplexedConnection);
-
-impl LeaseStore for Released {
-    const KIND: &'static str = "released";
-
-    async fn execute(&self, group: &Group, request: Request) -> Result<Answer, RegistrationError> {
-        let (call, mut eval) = (Call::lease(group, &request), redis::cmd("EVAL"));
-        eval.arg(include_str!("../../../released/scripts/leases.lua"));
-        eval.arg(1).arg(&call.key).arg(&call.arguments);
-        let reply = eval.query_async::<String>(&mut self.0.clone()).await;
-        scripts::parse_lease(&reply.map_err(|error| RegistrationError::Unknown(error.into()))?)
-    }
-}
+use crate::previous::Previous;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn workers_and_a_gateway_find_the_owners() {
     let server = RedisServer::start();
     let registry = RedisRegistry::from_client(server.client());
-    let connection = server.client().get_multiplexed_async_connection().await.unwrap();
+    let previous = Previous::connect(&server).await;
     check_routing(
         |index, config| match index {
-            0 => discover(Released(connection.clone()), config).unwrap(),
+            0 => discover(previous.clone(), config).unwrap(),
             _ => discover(registry.clone(), config).unwrap(),
         },
         |config| gateway(registry.clone(), config).unwrap(),

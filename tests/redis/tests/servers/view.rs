@@ -13,15 +13,17 @@ use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::RedisServer;
 use redis::Connection;
 
-const RELEASED: &str = include_str!("../../../released/scripts/leases.lua");
+use crate::echoes::{self, eval_command};
+use crate::previous::{Previous, Version};
 
 fn group() -> Group {
     super::group("viewed", Duration::from_secs(600), Some(12))
 }
 
-/// Sends lease requests through the script of release 601fc46, which knows nothing of notes.
+/// Sends lease requests through the current script, or through that of the last release.
 struct Workers {
     connection: Connection,
+    /// The hash of the lease script.
     script: String,
     request: Request,
 }
@@ -29,10 +31,17 @@ struct Workers {
 impl Workers {
     /// Starts a group in which worker 0 owns every partition.
     fn start(server: &RedisServer) -> Self {
+        Self::of(Version::Current, server)
+    }
+
+    /// Like [`start`](Self::start), with this version of the lease script.
+    fn of(version: Version, server: &RedisServer) -> Self {
+        let request = Request::new(WorkerId::from_u128(0), Says::Stays);
+        let text = version.script(&Call::lease(&group(), &request));
         let mut workers = Self {
             connection: server.client().get_connection().unwrap(),
-            script: server.command(&["SCRIPT", "LOAD", RELEASED]),
-            request: Request::new(WorkerId::from_u128(0), Says::Stays),
+            script: server.command(&["SCRIPT", "LOAD", text]),
+            request,
         };
         let Answer::NewEra { era, number, .. } = workers.send(0, Says::Stays) else {
             panic!("no era")
@@ -45,22 +54,15 @@ impl Workers {
     fn send(&mut self, worker: u128, says: Says) -> Answer {
         (self.request.worker, self.request.says) = (WorkerId::from_u128(worker), says);
         self.request.number += 1;
-        scripts::parse_lease(&self.eval(
-            "EVALSHA",
-            &self.script.clone(),
-            &Call::lease(&group(), &self.request),
-        ))
-        .unwrap()
+        let call = Call::lease(&group(), &self.request);
+        let mut command = redis::cmd("EVALSHA");
+        command.arg(&self.script).arg(1).arg(&call.key).arg(&call.arguments);
+        scripts::parse_lease(&echoes::query(command, &mut self.connection).unwrap()).unwrap()
     }
 
-    fn eval(&mut self, command: &str, script: &str, call: &Call) -> String {
-        redis::cmd(command)
-            .arg(script)
-            .arg(1)
-            .arg(&call.key)
-            .arg(&call.arguments)
-            .query(&mut self.connection)
-            .unwrap()
+    /// Runs the call's current script.
+    fn eval(&mut self, call: &Call) -> String {
+        echoes::query(eval_command(call.script.text, call), &mut self.connection).unwrap()
     }
 }
 
@@ -108,9 +110,9 @@ async fn notes_of_workers_that_left_are_deleted_without_extra_acl_permissions() 
         }
     }
     let fields: Vec<String> = server.command(&["HKEYS", "{viewed}:guard"]);
-    for kind in ['n', 'p', 'v', 't'] {
-        let count = fields.iter().filter(|field| field.starts_with(kind)).count();
-        assert!((20..30).contains(&count), "{fields:?}");
+    for kind in ['n', 'p', 'v'] {
+        let count = fields.iter().filter(|field| field.starts_with(&format!("{kind}0"))).count();
+        assert_eq!(count, 20, "{fields:?}");
     }
     let reader = user(&server, "reader", &["+eval", "+evalsha", "+time", "+hmget"]);
     let view = read(&reader).await;
@@ -119,6 +121,54 @@ async fn notes_of_workers_that_left_are_deleted_without_extra_acl_permissions() 
     let error = reader.groups("").await.unwrap_err();
     assert!(matches!(error, RegistrationError::Configuration(_)), "{error}");
     assert!(error.to_string().contains("scan"), "{error}");
+}
+
+/// A load report does not change the view's version, so nothing else creates the field `stamp`.
+#[tokio::test]
+async fn the_note_of_a_worker_that_left_is_deleted_even_if_it_only_reported_loads() {
+    for version in Version::BOTH {
+        let server = RedisServer::start();
+        let registry = RedisRegistry::from_client(server.client());
+        let mut workers = Workers::of(version, &server);
+        let worker = WorkerId::from_u128(1);
+        let fields = || {
+            let [receipt, note] = ['v', 'n'].map(|kind| format!("{kind}{worker}"));
+            server.command::<Vec<Option<String>>>(&["HMGET", "{viewed}:guard", &receipt, &note])
+        };
+        workers.send(1, Says::Stays);
+        let report = ViewRequest::Report { worker, note: Note::new(1, "load").unwrap() };
+        registry.view(&group(), report).await.unwrap();
+        assert!(fields().iter().all(Option::is_some), "{:?}", fields());
+        workers.send(1, Says::Leaves);
+        assert_eq!(fields(), [None, None], "{version:?}");
+    }
+}
+
+/// The last release keeps a queue of the receipts' tickets, and checks it for each new receipt.
+#[tokio::test]
+async fn the_view_scripts_of_both_versions_keep_each_others_notes() {
+    let server = RedisServer::start();
+    let current = RedisRegistry::from_client(server.client());
+    let previous = Previous::connect(&server).await;
+    let mut workers = Workers::of(Version::Previous, &server);
+    for id in 0..30 {
+        workers.send(id, Says::Stays);
+        let worker = WorkerId::from_u128(id);
+        // The last note is a delayed duplicate, which only the receipt reveals.
+        for (turn, number) in (id..).zip([1, 2, 1]) {
+            let note = Note::new(number, format!("note {number}")).unwrap();
+            let request = ViewRequest::Publish { worker, note };
+            let reply = match turn % 3 {
+                0 => previous.view(&group(), request).await,
+                _ => current.view(&group(), request).await,
+            };
+            let stored = if turn == id { 1 } else { 2 };
+            assert_eq!(reply.unwrap(), ViewReply::Published { note: stored });
+        }
+        let Answer::Renewed(renewed) = workers.send(id, Says::Stays) else { panic!("no renewal") };
+        assert_eq!(renewed.note, 2);
+    }
+    assert_eq!(notes(&read(&current).await), [Some("note 2"); 30]);
 }
 
 #[tokio::test]
@@ -145,7 +195,7 @@ impl Client for Interrupted {
         _: &'static str,
         call: &Call,
     ) -> Result<scripts::Answer, RegistrationError> {
-        let page = self.0.eval("EVAL", call.script.text, call);
+        let page = self.0.eval(call);
         if let Some(change) = self.1.take() {
             change(&mut self.0);
         }

@@ -4,7 +4,9 @@
 use n_and_i::scripts::{self, Call};
 use n_and_i::{Group, Reply, Request, Stamp};
 use n_and_i_test_support::RedisServer;
-use redis::{Connection, RedisResult};
+use redis::{Cmd, Connection, RedisResult};
+
+use crate::echoes;
 
 /// When a test begins, in microseconds. Every interval in these tests has a boundary here.
 pub(crate) const START: u64 = 1_800_000_000_000_000;
@@ -52,10 +54,17 @@ pub(crate) fn try_eval(
     call: &Call,
     at: u64,
 ) -> RedisResult<String> {
+    let mut eval = command(script, &call.key, at);
+    eval.arg(&call.arguments);
+    echoes::query(eval, connection)
+}
+
+/// Returns the command that runs any script at a time in microseconds. It has no arguments yet.
+pub(crate) fn command(script: &str, key: &str, at: u64) -> Cmd {
     let mut eval = redis::cmd("EVAL");
     eval.arg(format!("{PRELUDE}{script}"));
-    eval.arg(3).arg(&call.key).arg(at / 1_000_000).arg(at % 1_000_000);
-    eval.arg(&call.arguments).query(connection)
+    eval.arg(3).arg(key).arg(at / 1_000_000).arg(at % 1_000_000);
+    eval
 }
 
 /// Returns the time that lies this many of the group's intervals after [`START`].

@@ -12,7 +12,7 @@ type Step = Result<Option<ViewReply>, RegistrationError>;
 
 fn step(workers: &mut Workers, exchange: &mut ViewExchange) -> Step {
     let call = exchange.call();
-    let text = workers.eval("EVAL", call.script.text, call);
+    let text = workers.eval(call);
     exchange.handle_reply(&text)
 }
 

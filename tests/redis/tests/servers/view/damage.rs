@@ -87,7 +87,7 @@ async fn a_damaged_note_is_replaced() {
 
 #[tokio::test]
 async fn a_damaged_counter_is_replaced() {
-    assert_repaired(&["stamp", "command", "tickets"]).await;
+    assert_repaired(&["stamp", "command"]).await;
 }
 
 #[test]

@@ -1,22 +1,17 @@
-//! On a server without an id, the current script must not take the writes of 0.1.14's script for
-//! data loss, or the other way round.
-
-use std::sync::LazyLock;
+//! On a server without an id, the current script must not take the writes of the last release's
+//! script for data loss, or the other way round.
 
 use n_and_i::scripts::{self, Call};
 use n_and_i::{ServerTime, WorkerId};
 use n_and_i_core::partitions::{Answer, Era, Request, Terms};
 use n_and_i_lease_table_tests::world::{INTERVAL, Link, Store, World, seeds};
-use n_and_i_test_support::released::{Script, script};
 use redis::Connection;
 
-use super::staged::{Release, Staged};
+use super::staged::Staged;
 use super::{Subject, group};
+use crate::previous::Version;
 
-static OF_46EC94AB: LazyLock<Release> =
-    LazyLock::new(|| ("46ec94ab", script("46ec94ab", Script::Leases)));
-
-/// A store on which every second worker runs the released script. It panics at a second era.
+/// A store on which every second worker runs the last release's script. It panics at a second era.
 struct OneEra {
     connection: Connection,
     workers: Vec<WorkerId>,
@@ -42,10 +37,11 @@ impl Store for OneEra {
         if !self.workers.contains(&request.worker) {
             self.workers.push(request.worker);
         }
-        let is_released = self.workers.iter().step_by(2).any(|id| *id == request.worker);
+        let is_previous = self.workers.iter().step_by(2).any(|id| *id == request.worker);
+        let version = if is_previous { Version::Previous } else { Version::Current };
         let call = Call::lease(&group(terms), request);
         let mut redis = Staged { connection: &mut self.connection, at, server };
-        let reply = redis.eval_version(&call, is_released.then_some(*OF_46EC94AB));
+        let reply = redis.eval_version(&call, version);
         let answer = scripts::parse_lease(&reply).unwrap();
         if let Answer::NewEra { era, .. } = answer {
             assert_eq!(*self.era.get_or_insert(era), era, "a needless era for {request:?}");
