@@ -1,11 +1,11 @@
 //! Measures what requests cost Redis, compared with an `INCR`.
 //!
 //! `cargo bench -p n-and-i-performance --bench server` takes about nine minutes. With
-//! `-- renewals`, `-- released`, `-- longest`, `-- crowd` or `-- rollout` it measures only that.
+//! `-- renewals`, `-- baseline`, `-- longest`, `-- crowd` or `-- rollout` it measures only that.
 
+mod baseline;
 mod crowd;
 mod longest;
-mod released;
 mod requests;
 mod rollout;
 
@@ -17,8 +17,8 @@ fn main() {
     if is_chosen("renewals") {
         requests::measure();
     }
-    if is_chosen("released") {
-        released::measure();
+    if is_chosen("baseline") {
+        baseline::measure();
     }
     if is_chosen("longest") {
         longest::measure();

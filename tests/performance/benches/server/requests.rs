@@ -75,18 +75,14 @@ fn measure_on(server: &RedisServer) {
         };
         take("INCR".into(), &vec![redis::cmd("INCR").arg("count").clone(); 1_000], "");
         for ((size, count), leases) in GROUPS.into_iter().zip(&mut leases) {
-            for sharing in ["pairs", "partitions"] {
-                if sharing == "pairs" && size > 10 {
-                    // With pairs, a registration only increments a counter, whatever the group's
-                    // size.
-                    continue;
-                }
+            // With pairs, a registration only increments a counter, whatever the group's size.
+            if size <= 10 {
                 let groups: Vec<_> =
-                    (0..count).map(|number| group(sharing, size, number, INTERVAL)).collect();
+                    (0..count).map(|number| group("pairs", size, number, INTERVAL)).collect();
                 let workers = groups.iter().cycle().zip(0..size * count);
                 let commands: Vec<_> =
                     workers.map(|(group, worker)| register(group, worker, round)).collect();
-                let name = format!("registration, {sharing}, groups of {size}");
+                let name = format!("registration, pairs, groups of {size}");
                 let answers = take(name, &commands, "ok ");
                 for (group, answer) in groups.iter().cycle().zip(&answers) {
                     let replicas = parse(group, answer).expect("a registration").reply.replicas;
@@ -109,11 +105,6 @@ fn measure_on(server: &RedisServer) {
         println!(
             "| {way} | {at_a_time} | {micros:.1} | {per_second:.0} | {received:.0} | {sent:.0} |"
         );
-    }
-    for (size, _) in GROUPS {
-        let seconds = |way| least[&(16, format!("{way}, partitions, groups of {size}"))][0];
-        let ratio = seconds("renewal") / seconds("registration");
-        println!("A renewal in groups of {size} takes {ratio:.2} of a registration.");
     }
     let [seconds, ..] = least[&(1, "registration, pairs, groups of 10".to_owned())];
     let requests_per_second = 1_000.0 / 5.0;

@@ -121,7 +121,7 @@ async fn measure(tasks: u32) -> [Duration; 5] {
     let (peers, source) = set_up(tasks);
     let (handle, reloader, jobs) = (peers.handle(), source.reloader(), &Cell::new(0));
     let mut worker = pin!(peers.run_tasks(source, async move |task| {
-        while task.live().await {
+        while task.is_live() {
             jobs.set(jobs.get() + 1);
             task.pause(PAUSE).await;
         }

@@ -1,6 +1,7 @@
-//! Compares the server time of a renewal with that of the script of release 601fc46.
+//! Compares the server time of a renewal with that of a fixed baseline.
 //!
-//! That script neither calls `INFO replication` to notice a failover, nor returns an echo. A renewal
+//! `baseline.lua` is an exact copy of the first lease script, from commit `601fc46`. Do not edit it.
+//! It neither calls `INFO replication` to notice a failover, nor returns an echo. A renewal
 //! costs twice as much as with that script, of which the echo takes 5 %. The budget is 2.1 times.
 
 use std::time::Duration;
@@ -11,37 +12,37 @@ use n_and_i_test_support::RedisServer;
 
 use super::used;
 
-const RELEASED: &str = include_str!("../../../released/scripts/leases.lua");
+const BASELINE: &str = include_str!("baseline.lua");
 const ROUNDS: usize = 31;
 const RENEWALS: u16 = 2_000;
 
 pub(crate) fn measure() {
-    println!("| workers | 601fc46, µs | now, µs | ratio (at most 2.1) |");
+    println!("| workers | baseline, µs | now, µs | ratio (at most 2.1) |");
     println!("|---|---|---|---|");
     for size in [10, 1_000, 10_000] {
         let rounds = alternate(size);
-        let [released, current, ratio] = [0, 1, 2].map(|column| {
+        let [baseline, current, ratio] = [0, 1, 2].map(|column| {
             let mut values = rounds.map(|[old, new]| [old, new, new / old][column]);
             values.sort_by(f64::total_cmp);
             values[ROUNDS / 2]
         });
-        println!("| {size} | {released:.1} | {current:.1} | {ratio:.2} |");
+        println!("| {size} | {baseline:.1} | {current:.1} | {ratio:.2} |");
     }
 }
 
 /// Runs both scripts in turn on one group. Returns each round's CPU microseconds per renewal, the
-/// released script's first.
+/// baseline's first.
 fn alternate(size: u16) -> [[f64; 2]; ROUNDS] {
     let server = RedisServer::start();
     let mut connection = server.client().get_connection().expect("a running server");
-    let config = Config::new("released", Duration::from_secs(80)).expect("a valid name");
+    let config = Config::new("baseline", Duration::from_secs(80)).expect("a valid name");
     let config = config.with_partitions(i32::from(2 * size)).expect("a valid count");
     load(config.group(), &mut connection);
-    let released: String = server.command(&["SCRIPT", "LOAD", RELEASED]);
+    let baseline: String = server.command(&["SCRIPT", "LOAD", BASELINE]);
     let mut requests = Requests::of(config.group(), size.into(), &mut connection);
     let mut workers = (0..usize::from(size)).cycle();
     std::array::from_fn(|_| {
-        [Some(released.clone()), None].map(|script| {
+        [Some(baseline.clone()), None].map(|script| {
             requests.use_script(script);
             let batch = workers.by_ref().take(RENEWALS.into());
             let commands: Vec<_> = batch.map(|worker| requests.renew(worker)).collect();
