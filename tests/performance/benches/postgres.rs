@@ -8,7 +8,7 @@ use std::env;
 use std::time::{Duration, Instant};
 
 use n_and_i::partitions::{Answer, Granted, PartitionSet, Renewed, Request, Says};
-use n_and_i::{Config, Group, Registry, WorkerId};
+use n_and_i::{Config, Group, LeaseStore, WorkerId};
 use n_and_i_performance::cpu_seconds;
 use n_and_i_postgres::PostgresRegistry;
 use n_and_i_test_support::{Group as Workers, PostgresServer};
@@ -253,7 +253,7 @@ impl Crowd {
         let (request, has) = &mut self.workers[worker];
         request.number += 1;
         change(request);
-        let answer = self.registry.lease(&self.group, request.clone()).await.expect("an answer");
+        let answer = self.registry.execute(&self.group, request.clone()).await.expect("an answer");
         (request.says, request.returns) = (Says::Stays, PartitionSet::new());
         match answer {
             Answer::Renewed(Renewed { number, revision, has: granted, give, .. }) => {

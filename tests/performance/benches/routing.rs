@@ -16,7 +16,7 @@ use std::env;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use n_and_i::{Config, Handle, Owner, Registry};
+use n_and_i::{Config, Handle, LeaseStore, Owner};
 use n_and_i_performance::cpu_seconds;
 use n_and_i_postgres::PostgresRegistry;
 use n_and_i_redis::RedisRegistry;
@@ -58,7 +58,12 @@ fn setting(name: &str, default: usize) -> usize {
 }
 
 /// Starts a group, replaces each of its workers, and prints a row of the table.
-async fn measure<R: Registry>(store: &str, pid: u32, workers: usize, connect: impl AsyncFn() -> R) {
+async fn measure<R: LeaseStore>(
+    store: &str,
+    pid: u32,
+    workers: usize,
+    connect: impl AsyncFn() -> R,
+) {
     let group = Group { partitions: PARTITIONS_PER_WORKER * workers, state: Arc::default() };
     for number in 0..workers {
         group.start(number, connect().await);
@@ -90,7 +95,7 @@ async fn measure<R: Registry>(store: &str, pid: u32, workers: usize, connect: im
     state.workers.values().for_each(Handle::stop);
 }
 
-async fn replace_all<R: Registry>(group: &Group, workers: usize, connect: impl AsyncFn() -> R) {
+async fn replace_all<R: LeaseStore>(group: &Group, workers: usize, connect: impl AsyncFn() -> R) {
     let pace = setting("PACE_MS", 200).try_into().expect("a short time");
     let mut ticks = interval(Duration::from_millis(pace));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -139,7 +144,7 @@ impl Group {
         self.state().workers.get(&number).cloned()
     }
 
-    fn start(&self, number: usize, registry: impl Registry) -> Handle {
+    fn start(&self, number: usize, registry: impl LeaseStore) -> Handle {
         let config = Config::new("routing", INTERVAL).expect("a good name");
         let partitions = self.partitions.try_into().expect("a small number");
         let config = config.with_partitions(partitions).expect("not too many");

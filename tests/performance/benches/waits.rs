@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use std::{env, fs, io, thread};
 
-use n_and_i::{Config, Handle, Owner, Registry, boot_time};
+use n_and_i::{Config, Handle, LeaseStore, Owner, boot_time};
 use n_and_i_postgres::PostgresRegistry;
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{PostgresServer, Process, RedisServer};
@@ -174,7 +174,7 @@ async fn connect(url: &str, sharing: &str, directory: &Path) {
 }
 
 /// Prints the worker's address, and then two lines for each request that it sends.
-async fn work(registry: impl Registry, sharing: &str, directory: &Path) {
+async fn work(registry: impl LeaseStore, sharing: &str, directory: &Path) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("it is bound").to_string();
     println!("{address}");

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use n_and_i::partitions::{ViewReply, ViewRequest};
 use n_and_i::placement::Summary;
-use n_and_i::{Config, Handle, Partition, Partitions, Registry};
+use n_and_i::{Config, Handle, LeaseStore, Partition, Partitions};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::RedisServer;
 use tokio::time::{interval, sleep};
@@ -99,7 +99,7 @@ async fn settle(server: &RedisServer) {
     let registry = RedisRegistry::from_client(server.client());
     for _ in 0..12 {
         sleep(INTERVAL).await;
-        let reply = registry.view(config().group(), ViewRequest::Read).await;
+        let reply = registry.execute_view(config().group(), ViewRequest::Read).await;
         let is_planned =
             matches!(reply, Ok(ViewReply::View(view)) if Summary::of(&view).is_planned);
         if is_planned && RUNNING.load(Relaxed) == PARTITIONS {

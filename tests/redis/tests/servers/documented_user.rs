@@ -23,7 +23,7 @@ fn start() -> (RedisServer, RedisRegistry) {
 }
 
 /// Returns a group of one worker.
-fn alone<S: Sharing>(registry: impl Registry, config: &Config<S>) -> Group<S> {
+fn alone<S: Sharing>(registry: impl Registry<S>, config: &Config<S>) -> Group<S> {
     let mut group = Group::of(config);
     group.join(registry, config);
     group
@@ -46,18 +46,18 @@ async fn works<S: Sharing>(group: &Group<S>, server: &RedisServer) {
 async fn moves<S: Sharing>(config: Config<S>) {
     let (old_server, old) = start();
     let (_new_server, new) = start();
-    let mut before = alone(old.clone(), &config);
+    let mut before = alone(S::registry(old.clone()), &config);
     works(&before, &old_server).await;
-    let after = alone(new.moved_from(old), &config);
+    let after = alone(S::registry(new).moved_from(old), &config);
     before.leave(0).await;
     works(&after, &old_server).await;
 }
 
 async fn changes<Old: Sharing, New: Sharing>(old: Config<Old>, new: Config<New>) {
     let (server, registry) = start();
-    let mut before = alone(registry.clone(), &old);
+    let mut before = alone(Old::registry(registry.clone()), &old);
     works(&before, &server).await;
-    let after = alone(registry, &new);
+    let after = alone(New::registry(registry), &new);
     before.leave(0).await;
     works(&after, &server).await;
 }

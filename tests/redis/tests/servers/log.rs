@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use n_and_i::scripts::Call;
-use n_and_i::{Config, Registry, Request, Stamp};
+use n_and_i::{Config, PairStore, Request, Stamp};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{Log, RedisServer};
 use tracing::Level;

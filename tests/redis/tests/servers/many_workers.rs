@@ -27,7 +27,7 @@ fn joined<S: Sharing>(server: &RedisServer, config: &Config<S>) -> Group<S> {
     let registry = RedisRegistry::from_client(server.client());
     let mut group = Group::of(config);
     for _ in 0..workers() {
-        group.join(registry.clone(), config);
+        group.join(S::registry(registry.clone()), config);
     }
     group
 }

@@ -28,11 +28,11 @@ async fn follows_every_change<S: Sharing>(config: Config<S>) {
     let registry = RedisRegistry::from_client(server.client());
     let mut group = Group::of(&config);
     for _ in 0..5 {
-        group.join(registry.clone(), &config);
+        group.join(S::registry(registry.clone()), &config);
     }
     assert_eq!(group.settled().await.len(), 5);
 
-    group.join(registry.clone(), &config);
+    group.join(S::registry(registry.clone()), &config);
     assert_eq!(group.settled().await.len(), 6);
 
     let seen = group.leave(2).await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use n_and_i::partitions::{self, Answer, Note, Proposal, Says, ViewReply, ViewRequest};
 use n_and_i::scripts::is_of_another_server;
-use n_and_i::{Config, HandOff, RegistrationError, Registry, Timing, WorkerId};
+use n_and_i::{Config, HandOff, LeaseStore, PairStore, RegistrationError, Timing, WorkerId};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{Group, RedisServer, Sharing, WritableReplica, quick_pairs};
 
@@ -47,11 +47,11 @@ fn assert_refused(error: RegistrationError) {
 async fn join_lease_table(registry: &RedisRegistry) -> (n_and_i::Group, [ViewRequest; 4]) {
     let group = group("table", Duration::from_secs(600), Some(12));
     let mut request = partitions::Request::new(WORKER, Says::Stays);
-    let answer = registry.lease(&group, request.clone()).await.unwrap();
+    let answer = registry.execute(&group, request.clone()).await.unwrap();
     let Answer::NewEra { era, .. } = answer else { panic!("{answer:?}") };
     request.era = Some(era);
     request.number += 1;
-    registry.lease(&group, request).await.unwrap();
+    registry.execute(&group, request).await.unwrap();
 
     let writes = [
         ViewRequest::Publish { worker: WORKER, note: Note::new(1, "first").unwrap() },
@@ -93,16 +93,16 @@ async fn a_writable_replica_shows_the_view_but_stores_no_note_plan_or_command() 
     demote(&server);
     let writes_before = count_writes(&server);
     for request in writes.clone() {
-        assert_refused(registry.view(&group, request).await.unwrap_err());
+        assert_refused(registry.execute_view(&group, request).await.unwrap_err());
     }
     assert_eq!(count_writes(&server), writes_before);
-    let reply = registry.view(&group, ViewRequest::Read).await.unwrap();
+    let reply = registry.execute_view(&group, ViewRequest::Read).await.unwrap();
     assert!(matches!(reply, ViewReply::View(_)), "{reply:?}");
 
     promote(&server);
     for request in writes {
         let writes_before = count_writes(&server);
-        registry.view(&group, request).await.unwrap();
+        registry.execute_view(&group, request).await.unwrap();
         assert!(count_writes(&server) > writes_before);
     }
 }
@@ -123,7 +123,7 @@ async fn a_replica_that_denies_info_serves_no_new_worker_of_a_running_group() {
     let (server, registry) = start_writable();
     register(&registry).await.unwrap();
     let (table, _) = join_lease_table(&registry).await;
-    let Ok(ViewReply::View(view)) = registry.view(&table, ViewRequest::Read).await else {
+    let Ok(ViewReply::View(view)) = registry.execute_view(&table, ViewRequest::Read).await else {
         panic!("no view")
     };
     demote(&server);
@@ -132,7 +132,7 @@ async fn a_replica_that_denies_info_serves_no_new_worker_of_a_running_group() {
     let mut errors = vec![register(&registry).await.unwrap_err()];
     let mut request = partitions::Request::new(WorkerId::from_u128(2), Says::Stays);
     request.era = Some(view.era);
-    errors.push(registry.lease(&table, request).await.unwrap_err());
+    errors.push(registry.execute(&table, request).await.unwrap_err());
     for error in errors {
         assert!(matches!(error, RegistrationError::Configuration(_)), "{error:?}");
         assert!(error.to_string().to_lowercase().contains("info"), "{error}");
@@ -162,9 +162,9 @@ async fn a_running_group_causes_no_errors_on_a_server_without_info() {
     for message in [HandOff::StandBy, HandOff::Announce] {
         registry.hand_off(&pairs, WORKER, message).await.unwrap();
     }
-    registry.lease(&table, partitions::Request::new(WORKER, Says::Stays)).await.unwrap();
+    registry.execute(&table, partitions::Request::new(WORKER, Says::Stays)).await.unwrap();
     for request in writes {
-        registry.view(&table, request).await.unwrap();
+        registry.execute_view(&table, request).await.unwrap();
     }
     assert_eq!(errors(), errors_before);
 }
@@ -186,12 +186,13 @@ async fn fail_over_and_back<S: Sharing>(config: &Config<S>) {
     let mut servers = WritableReplica::start();
     let mut group = Group::of(config);
     for _ in 0..2 {
-        group.join(RedisRegistry::connect(servers.url()).await.unwrap(), config);
+        group.join(S::registry(RedisRegistry::connect(servers.url()).await.unwrap()), config);
     }
     group.settled().await;
     for _ in 0..2 {
         servers.fail_over();
-        let newcomer = group.join(RedisRegistry::connect(servers.url()).await.unwrap(), config);
+        let newcomer =
+            group.join(S::registry(RedisRegistry::connect(servers.url()).await.unwrap()), config);
         group.owns_after(newcomer, 0).await;
         group.check();
         group.settled().await;

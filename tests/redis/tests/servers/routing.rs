@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use n_and_i::partitions::{Request, Says, ViewReply, ViewRequest};
-use n_and_i::{Registry, WorkerId};
+use n_and_i::{LeaseStore, WorkerId};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{FaultProxy, RedisServer, check_redis_switchovers, check_routing};
 use n_and_i_tokio::discover;
@@ -48,8 +48,11 @@ async fn a_reader_that_has_found_its_group_on_a_new_server_stays_there() {
     proxy.redirect(new.port());
     let group = crate::group("moved", Duration::from_secs(600), Some(4));
     let request = Request::new(WorkerId::from_u128(1), Says::Stays);
-    RedisRegistry::from_client(new.client()).lease(&group, request).await.unwrap();
+    RedisRegistry::from_client(new.client()).execute(&group, request).await.unwrap();
     for _ in 0..2 {
-        assert_ne!(reader.view(&group, ViewRequest::Read).await.unwrap(), ViewReply::NoGroup);
+        assert_ne!(
+            reader.execute_view(&group, ViewRequest::Read).await.unwrap(),
+            ViewReply::NoGroup
+        );
     }
 }

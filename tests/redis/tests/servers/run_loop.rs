@@ -149,7 +149,7 @@ async fn rolling_restart<S: Sharing>(config: &Config<S>, owns: Owns<S>) {
     let registry = RedisRegistry::from_client(server.client());
     let log = TaskLog::default();
     let start = |number| {
-        let peers = n_and_i_tokio::discover(registry.clone(), config.clone()).unwrap();
+        let peers = n_and_i_tokio::discover(S::registry(registry.clone()), config.clone()).unwrap();
         let (handle, log) = (peers.handle(), log.clone());
         let mut run = Box::pin(peers.run(move |lease| work(number, lease, owns, log.clone())));
         let running = tokio::spawn(poll_fn(move |cx| {

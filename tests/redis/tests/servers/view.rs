@@ -1,4 +1,4 @@
-//! Notes, views and the list of groups on a real server.
+//! Notes and views on a real server.
 
 mod blocking;
 mod changes;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use n_and_i::partitions::{Answer, Note, Proposal, Request, Says, View, ViewReply, ViewRequest};
 use n_and_i::scripts::{self, Call, Client};
-use n_and_i::{Config, Group, RegistrationError, Registry, WorkerId};
+use n_and_i::{Group, LeaseStore, RegistrationError, WorkerId};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::RedisServer;
 use redis::Connection;
@@ -68,14 +68,14 @@ impl Workers {
 
 async fn publish(registry: &RedisRegistry, worker: u128, text: &str) {
     let (worker, note) = (WorkerId::from_u128(worker), Note::new(1, text).unwrap());
-    let reply = registry.view(&group(), ViewRequest::Publish { worker, note }).await;
+    let reply = registry.execute_view(&group(), ViewRequest::Publish { worker, note }).await;
     assert_eq!(reply.unwrap(), ViewReply::Published { note: 1 });
 }
 
 async fn read(registry: &RedisRegistry) -> View {
     // A reader does not know the group's interval or partition count, so only the name matches.
     let named = super::group("viewed", Duration::from_secs(30), None);
-    let reply = registry.view(&named, ViewRequest::Read).await;
+    let reply = registry.execute_view(&named, ViewRequest::Read).await;
     let Ok(ViewReply::View(view)) = reply else { panic!("{reply:?}") };
     *view
 }
@@ -102,7 +102,7 @@ async fn notes_of_workers_that_left_are_deleted_without_extra_acl_permissions() 
         publish(&registry, worker, "10.0.0.7:8080").await;
         let parts = vec![(WorkerId::from_u128(worker), "0-3".into())];
         let proposal = Proposal::new(plan, String::new(), None, parts).unwrap();
-        let reply = registry.view(&group(), ViewRequest::Propose(proposal)).await;
+        let reply = registry.execute_view(&group(), ViewRequest::Propose(proposal)).await;
         let Ok(ViewReply::Accepted { stamp }) = reply else { panic!("{reply:?}") };
         plan = stamp;
         if worker > 20 {
@@ -118,9 +118,6 @@ async fn notes_of_workers_that_left_are_deleted_without_extra_acl_permissions() 
     let view = read(&reader).await;
     assert_eq!(notes(&view), [&[None][..], &[Some("10.0.0.7:8080"); 20]].concat());
     assert_eq!(view.workers[0].partitions.to_string(), "0-11");
-    let error = reader.groups("").await.unwrap_err();
-    assert!(matches!(error, RegistrationError::Configuration(_)), "{error}");
-    assert!(error.to_string().contains("scan"), "{error}");
 }
 
 /// A load report does not change the view's version, so nothing else creates the field `stamp`.
@@ -137,7 +134,7 @@ async fn the_note_of_a_worker_that_left_is_deleted_even_if_it_only_reported_load
         };
         workers.send(1, Says::Stays);
         let report = ViewRequest::Report { worker, note: Note::new(1, "load").unwrap() };
-        registry.view(&group(), report).await.unwrap();
+        registry.execute_view(&group(), report).await.unwrap();
         assert!(fields().iter().all(Option::is_some), "{:?}", fields());
         workers.send(1, Says::Leaves);
         assert_eq!(fields(), [None, None], "{version:?}");
@@ -159,8 +156,8 @@ async fn the_view_scripts_of_both_versions_keep_each_others_notes() {
             let note = Note::new(number, format!("note {number}")).unwrap();
             let request = ViewRequest::Publish { worker, note };
             let reply = match turn % 3 {
-                0 => previous.view(&group(), request).await,
-                _ => current.view(&group(), request).await,
+                0 => previous.execute_view(&group(), request).await,
+                _ => current.execute_view(&group(), request).await,
             };
             let stored = if turn == id { 1 } else { 2 };
             assert_eq!(reply.unwrap(), ViewReply::Published { note: stored });
@@ -293,13 +290,13 @@ async fn a_stale_placement_plan_does_not_keep_the_view_from_marking_a_worker_sil
     // A token near the clock would count as a wait that has just ended, so get one far from it.
     workers.request.token = 1 << 50;
     workers.request.number += 1;
-    registry.lease(&group(), workers.request.clone()).await.unwrap();
+    registry.execute(&group(), workers.request.clone()).await.unwrap();
 
     let mut plan = 0;
     for (header, is_silent) in [("mode=planned", false), ("mode=mixed_group", true)] {
         let parts = vec![(WorkerId::from_u128(12), "set=0-3".into())];
         let proposal = Proposal::new(plan, header.into(), None, parts).unwrap();
-        let reply = registry.view(&group(), ViewRequest::Propose(proposal)).await;
+        let reply = registry.execute_view(&group(), ViewRequest::Propose(proposal)).await;
         let Ok(ViewReply::Accepted { stamp }) = reply else { panic!("{reply:?}") };
         plan = stamp;
         let view = read(&registry).await;
@@ -308,16 +305,10 @@ async fn a_stale_placement_plan_does_not_keep_the_view_from_marking_a_worker_sil
 }
 
 #[tokio::test]
-async fn the_group_list_includes_groups_with_pairs_but_not_internal_migration_groups() {
+async fn a_group_with_pairs_has_no_view() {
     let server = RedisServer::start();
     let registry = RedisRegistry::from_client(server.client());
-    let fill = "for key = 1, 5000 do redis.call('SET', key, '') end";
-    server.command::<()>(&["EVAL", fill, "0"]);
     super::register(&registry).await.unwrap();
-    let moved = registry.clone().moved_from(registry);
-    moved.lease(&group(), Request::new(WorkerId::from_u128(1), Says::Stays)).await.unwrap();
-    assert_eq!(server.command::<Vec<String>>(&["KEYS", "*guard"]).len(), 3);
-    assert_eq!(moved.groups("").await.unwrap(), ["by-hand", "viewed"]);
-    let pairs = Config::new("by-hand", Duration::from_secs(30)).unwrap();
-    assert_eq!(moved.view(pairs.group(), ViewRequest::Read).await.unwrap(), ViewReply::NoGroup);
+    let pairs = super::group("by-hand", Duration::from_secs(30), None);
+    assert_eq!(registry.execute_view(&pairs, ViewRequest::Read).await.unwrap(), ViewReply::NoGroup);
 }

@@ -3,7 +3,8 @@
 use n_and_i::partitions::{self, ViewReply, ViewRequest};
 use n_and_i::scripts::{self, Answer, Call, Client, Echo};
 use n_and_i::{
-    Group, HandOff, HandOffReply, Left, Registered, RegistrationError, Registry, Request, WorkerId,
+    Group, HandOff, HandOffReply, LeaseStore, Left, PairStore, Registered, RegistrationError,
+    Request, WorkerId,
 };
 use n_and_i_test_support::RedisServer;
 use redis::AsyncConnectionConfig;
@@ -38,33 +39,11 @@ impl Client for &Previous {
     }
 }
 
-impl Registry for Previous {
-    fn kind(&self) -> &'static str {
-        "previous"
-    }
-
-    fn keeps_leases(&self) -> bool {
-        true
-    }
+impl PairStore for Previous {
+    const KIND: &'static str = "previous";
 
     fn recognizes_repeats(&self) -> bool {
         true
-    }
-
-    async fn lease(
-        &self,
-        group: &Group,
-        request: partitions::Request,
-    ) -> Result<partitions::Answer, RegistrationError> {
-        scripts::lease(&mut &*self, group, &request).await
-    }
-
-    async fn view(
-        &self,
-        group: &Group,
-        request: ViewRequest,
-    ) -> Result<ViewReply, RegistrationError> {
-        scripts::view(&mut &*self, group, &request).await
     }
 
     async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
@@ -82,5 +61,25 @@ impl Registry for Previous {
 
     async fn release(&self, group: &Group, worker: WorkerId, left: Left) {
         scripts::release(&mut &*self, group, worker, left).await;
+    }
+}
+
+impl LeaseStore for Previous {
+    const KIND: &'static str = "previous";
+
+    async fn execute(
+        &self,
+        group: &Group,
+        request: partitions::Request,
+    ) -> Result<partitions::Answer, RegistrationError> {
+        scripts::lease(&mut &*self, group, &request).await
+    }
+
+    async fn execute_view(
+        &self,
+        group: &Group,
+        request: ViewRequest,
+    ) -> Result<ViewReply, RegistrationError> {
+        scripts::view(&mut &*self, group, &request).await
     }
 }

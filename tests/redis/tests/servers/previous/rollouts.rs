@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use n_and_i::partitions::{self, Says, ViewReply, ViewRequest};
-use n_and_i::{Config, Partitions, Registry as _, WorkerId};
+use n_and_i::{Config, LeaseStore, Partitions, WorkerId};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{Group, RedisServer, Sharing, check_placement, check_routing};
 use n_and_i_tokio::discover;
@@ -22,14 +22,14 @@ async fn upgrade_and_roll_back<S: Sharing>(server: RedisServer, config: Config<S
     let (previous, current) = registries(&server).await;
     let mut group = Group::of(&config);
     for _ in 0..3 {
-        group.join(previous.clone(), &config);
+        group.join(S::registry(previous.clone()), &config);
     }
     group.settled().await;
     for worker in 0..6 {
         if worker < 3 {
-            group.join(current.clone(), &config);
+            group.join(S::registry(current.clone()), &config);
         } else {
-            group.join(previous.clone(), &config);
+            group.join(S::registry(previous.clone()), &config);
         }
         group.leave(worker).await;
         group.settled().await;
@@ -86,7 +86,7 @@ async fn previous_and_current_scripts_read_each_others_entries_in_the_grant_log(
     let config = config.with_partitions(12).unwrap();
     let group = config.group();
     let mut request = partitions::Request::new(WorkerId::from_u128(0), Says::Stays);
-    let answer = previous.lease(group, request.clone()).await.unwrap();
+    let answer = previous.execute(group, request.clone()).await.unwrap();
     let partitions::Answer::NewEra { era, number, .. } = answer else { panic!("{answer:?}") };
     request.era = Some(era);
     request.over = number;
@@ -97,15 +97,17 @@ async fn previous_and_current_scripts_read_each_others_entries_in_the_grant_log(
         request.clone()
     };
 
-    previous.lease(group, join(0)).await.unwrap();
-    let reply = current.view(group, ViewRequest::Read).await.unwrap();
+    previous.execute(group, join(0)).await.unwrap();
+    let reply = current.execute_view(group, ViewRequest::Read).await.unwrap();
     let ViewReply::View(before) = reply else { panic!("{reply:?}") };
-    current.lease(group, join(1)).await.unwrap();
-    previous.lease(group, join(2)).await.unwrap();
-    current.lease(group, join(3)).await.unwrap();
+    current.execute(group, join(1)).await.unwrap();
+    previous.execute(group, join(2)).await.unwrap();
+    current.execute(group, join(3)).await.unwrap();
 
     let read = ViewRequest::ReadChanges { era, token: before.token.unwrap(), workers: Vec::new() };
-    for reply in [previous.view(group, read.clone()).await, current.view(group, read).await] {
+    for reply in
+        [previous.execute_view(group, read.clone()).await, current.execute_view(group, read).await]
+    {
         let Ok(ViewReply::Changes { view, .. }) = reply else { panic!("{reply:?}") };
         let mut changed: Vec<_> = view.workers.iter().map(|worker| worker.id.as_u128()).collect();
         changed.sort_unstable();

@@ -1,10 +1,9 @@
-//! The view and the list of groups through a blocking client, without a runtime.
+//! The view through a blocking client, without a runtime.
 
 use n_and_i::partitions::{Note, Says, ViewReply, ViewRequest};
-use n_and_i::scripts::{self, ViewExchange};
+use n_and_i::scripts::ViewExchange;
 use n_and_i::{RegistrationError, WorkerId};
 use n_and_i_test_support::RedisServer;
-use redis::Commands;
 
 use super::{Workers, group, notes};
 
@@ -56,13 +55,4 @@ fn a_failed_view_exchange_discards_the_pages_it_has_read() {
     server.command::<()>(&["FLUSHALL"]);
     assert!(matches!(step(&mut workers, &mut exchange), Err(RegistrationError::NotExecuted(_))));
     assert_eq!(step(&mut workers, &mut exchange).unwrap(), Some(ViewReply::NoGroup));
-}
-
-#[test]
-fn a_blocking_client_can_list_the_groups() {
-    let server = RedisServer::start();
-    let mut workers = Workers::start(&server);
-    let scan = workers.connection.scan_match(scripts::guard_pattern("")).unwrap();
-    let keys: Vec<String> = scan.map(Result::unwrap).collect();
-    assert_eq!(scripts::group_names("", keys), ["viewed"]);
 }

@@ -1,6 +1,6 @@
 //! Reading only what has changed.
 
-use n_and_i::Registry;
+use n_and_i::LeaseStore;
 use n_and_i::partitions::{Says, View, ViewReply, ViewRequest};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::RedisServer;
@@ -11,7 +11,7 @@ use super::{Workers, group, read, user};
 async fn changed_since(registry: &RedisRegistry, view: &View) -> Option<Vec<u128>> {
     let request =
         ViewRequest::ReadChanges { era: view.era, token: view.token.unwrap(), workers: Vec::new() };
-    match registry.view(&group(), request).await.unwrap() {
+    match registry.execute_view(&group(), request).await.unwrap() {
         ViewReply::Changes { view, .. } => {
             Some(view.workers.iter().map(|worker| worker.id.as_u128()).collect())
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use n_and_i::partitions::{
     Answer, Note, PartitionSet, Proposal, Renewed, Request, Says, ViewReply, ViewRequest,
 };
-use n_and_i::{Config, Registry, WorkerId};
+use n_and_i::{Config, LeaseStore, WorkerId};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{RedisServer, eventually};
 use n_and_i_tokio::discover;
@@ -28,7 +28,7 @@ const DAMAGE: [&[u8]; 8] = [
 
 async fn renew(registry: &RedisRegistry, request: &mut Request) -> Renewed {
     request.number += 1;
-    let answer = registry.lease(&group(), request.clone()).await;
+    let answer = registry.execute(&group(), request.clone()).await;
     let Ok(Answer::Renewed(renewed)) = answer else { panic!("{answer:?}") };
     request.revision = renewed.revision;
     renewed
@@ -46,7 +46,7 @@ async fn write_all(registry: &RedisRegistry, request: &mut Request) {
         ViewRequest::Propose(plan.unwrap()),
         ViewRequest::Command { era: view.era, expected: view.command_stamp, worker, drain: true },
     ] {
-        let reply = registry.view(&group(), write).await.unwrap();
+        let reply = registry.execute_view(&group(), write).await.unwrap();
         assert!(!matches!(reply, ViewReply::Conflict { .. }), "{reply:?}");
     }
     let (advice, view) = (renew(registry, request).await.advice, read(registry).await);
