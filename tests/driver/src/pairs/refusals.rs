@@ -19,10 +19,6 @@ impl Registry for SometimesFirst {
         "sometimes first"
     }
 
-    fn keeps_places(&self) -> bool {
-        true
-    }
-
     async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
         let mut registered = self.0.register(request).await?;
         if !registered.reply.interval.is_multiple_of(3) {
@@ -91,12 +87,6 @@ async fn with_a_long_interval_a_member_warns_once_each_time_a_wrong_deployment_r
 #[tokio::test(start_paused = true)]
 async fn with_partitions_a_member_warns_once_each_time_a_wrong_deployment_returns() {
     let link = Server::new().link();
-    assert_one_warning_for_each_deployment(link, with_partitions(4), with_partitions(8)).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn with_legacy_partitions_a_member_warns_once_each_time_a_wrong_deployment_returns() {
-    let link = Server::new().link().legacy();
     assert_one_warning_for_each_deployment(link, with_partitions(4), with_partitions(8)).await;
 }
 

@@ -1,4 +1,4 @@
-//! Loops with synchronous jobs, which await only `pause` or only `live`.
+//! Loops with synchronous jobs, which await only `pause`, or nothing.
 
 use std::future::poll_fn;
 use std::io;
@@ -135,14 +135,14 @@ async fn a_draining_partition_does_not_restart_the_others() {
 
 /// Such a loop blocks the driver, so only the clock can end it.
 #[tokio::test(start_paused = true)]
-async fn a_loop_that_awaits_only_live_starts_no_job_after_its_lease() {
+async fn a_loop_that_never_yields_starts_no_job_after_its_lease() {
     let counts = Counts::default();
     macro_rules! work {
         () => {{
             let Counts { starts, draining, .. } = counts.clone();
             async move |lease| {
                 starts.add(true);
-                while lease.live().await && draining.add(lease.remaining().is_zero()) == 0 {
+                while lease.is_live() && draining.add(lease.remaining().is_zero()) == 0 {
                     blocking_job().await;
                 }
                 io::Result::Ok(())

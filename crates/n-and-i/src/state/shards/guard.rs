@@ -98,7 +98,7 @@ impl<S> Shard<S> {
     /// and never changes.
     #[doc(alias = "fencing_token")]
     pub fn token(&self) -> i64 {
-        self.tenure.token
+        self.tenure.partition.token()
     }
 
     /// Returns the [generation of the partition's task](crate::Partition::generation), which never

@@ -24,11 +24,9 @@ struct Group {
     slow_job: f64,
     /// For how many seconds the first worker is cut off, while it owns all keys.
     outage: f64,
-    is_legacy: bool,
 }
 
-const HEALTHY: Group =
-    Group { methods: [Method::OfPeers; 3], slow_job: 19.5, outage: 0.0, is_legacy: false };
+const HEALTHY: Group = Group { methods: [Method::OfPeers; 3], slow_job: 19.5, outage: 0.0 };
 
 #[derive(Debug)]
 struct Outcome {
@@ -59,7 +57,7 @@ async fn run(group: Group) -> Outcome {
         DONE
     };
     let lives = [(0.0, 92.0), (43.0, 137.0), (61.0, 220.0)];
-    let links = lives.map(|_| if group.is_legacy { server.link().legacy() } else { server.link() });
+    let links = lives.map(|_| server.link());
     let workers = lives.into_iter().enumerate().map(async |(worker, (start, stop))| {
         pass(start).await;
         let peers = join(links[worker].clone(), partitions(PARTITIONS));
@@ -118,36 +116,4 @@ async fn both_methods_share_a_group_without_cancelling_a_job() {
     for methods in [[OfLease, OfPeers, OfLease], [OfPeers, OfLease, OfPeers]] {
         assert_eq!(run(Group { methods, ..HEALTHY }).await.cancelled, 0);
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_legacy_protocol_cancels_a_slow_job_before_the_next_owner_starts() {
-    let outcome = run(Group { is_legacy: true, slow_job: 90.0, ..HEALTHY }).await;
-    assert!(outcome.cancelled > 0);
-    assert!(outcome.longest_wait < 25 * SECOND, "{outcome:?}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_legacy_hand_off_waits_for_the_jobs() {
-    let server = Server::new();
-    let ledger = Ledger::default();
-    let unfinished = Cell::new(0);
-    let options = JobOptions::new(8, 5 * SECOND).unwrap();
-    let run_worker = async |worker, start, stop| {
-        pass(start).await;
-        let link = server.link().legacy();
-        link.enable_hand_offs();
-        let peers = join(link, partitions(PARTITIONS)).with_graceful_shutdown(pass(stop - start));
-        let work = peers.run_jobs(&options, one_key_each, async |key, (), permit| {
-            let _job = ledger.begin(worker, key, permit.token());
-            unfinished.update(|count| count + 1);
-            pass(1.0 + f64::from(key) / 3.0).await;
-            unfinished.update(|count| count - 1);
-            DONE
-        });
-        work.await;
-    };
-    tokio::join!(run_worker(0, 0.0, 42.0), run_worker(1, 40.0, 80.0));
-    assert_eq!(ledger.take_served(), (7, vec![0, 1]));
-    assert_eq!(unfinished.get(), 0);
 }

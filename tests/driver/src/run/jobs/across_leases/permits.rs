@@ -129,21 +129,3 @@ async fn a_kept_permit_holds_only_its_partition_until_it_is_dropped_or_expires()
     pass(5.0).await;
     assert_eq!(successor.status().partitions.len(), 7);
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_kept_legacy_permit_expires_as_soon_as_its_worker_has_handed_over() {
-    let link = Server::new().link().legacy();
-    link.enable_hand_offs();
-    let peers = join(link, partitions(1));
-    let handle = peers.handle();
-    let expiry = RefCell::new(None);
-    let job = async |_, (), permit: Permit| {
-        expiry.replace(Some(tokio::spawn(async move { permit.expired().await })));
-        pass(0.01).await;
-        handle.stop();
-        DONE
-    };
-    peers.run_jobs(&options(8, SECOND), one_key_each, job).await;
-    pass(0.01).await;
-    assert!(expiry.take().unwrap().is_finished());
-}
