@@ -1,29 +1,42 @@
-//! A large job fits the stack in each loop.
+//! A large future of the user fits the stack, in each loop and as a load or a save.
 //!
 //! An unoptimized build copies a future across the stack for each wrapper around it. An overflow
 //! aborts the test program.
 
 use std::convert::Infallible;
+use std::future::ready;
 use std::hint::black_box;
 use std::thread;
 use std::time::Duration;
 
-use n_and_i_tokio::tasks::{TaskSource, spawned};
-use n_and_i_tokio::{Config, Handle, Partitions, Peers, TestRegistry};
+use n_and_i::{KeyedState, Save, SaveError, ShardError, Shards, Storage, TaskSource};
+use n_and_i_tokio::tasks::spawned;
+use n_and_i_tokio::{BoxError, Config, Handle, JobOptions, Lease, Partitions, Peers, TestRegistry};
 use tokio::runtime::Builder;
 
 /// The default for Tokio's threads.
 const STACK_SIZE: usize = 2 * 1024 * 1024;
 const JOB_SIZE: usize = 256 * 1024;
 
-/// Holds a large buffer across an `await`, and then shuts the worker down.
+/// Holds a large buffer across an `await`, and then calls `finish`.
 #[allow(clippy::large_stack_arrays, reason = "the size is the subject")]
-async fn large_job(worker: Handle) -> Result<(), Infallible> {
+async fn holding_buffer<T>(finish: impl FnOnce() -> T) -> T {
     let buffer = [0_u8; JOB_SIZE];
     tokio::task::yield_now().await;
     black_box(&buffer);
-    worker.shutdown();
-    Ok(())
+    finish()
+}
+
+/// Returns a large future, which shuts the worker down and returns `output`.
+fn large<T>(worker: Handle, output: T) -> impl Future<Output = T> {
+    holding_buffer(move || {
+        worker.shutdown();
+        output
+    })
+}
+
+fn large_job(worker: Handle) -> impl Future<Output = Result<(), Infallible>> {
+    large(worker, Ok(()))
 }
 
 /// Spawns a loop in virtual time, and asserts that its job shuts the worker down.
@@ -69,5 +82,105 @@ fn a_large_job_fits_in_run_tasks() {
     assert_fits(|peers, worker| {
         let source = TaskSource::new(|_| async { Ok::<_, Infallible>([(0_u32, ())]) });
         peers.run_tasks(source, move |_| large_job(worker))
+    });
+}
+
+#[test]
+fn a_large_load_fits_in_run_tasks() {
+    assert_fits(|peers, worker| {
+        let source = TaskSource::new(|_| large(worker, Ok::<_, Infallible>([(0_u32, ())])));
+        peers.run_tasks(source, |_| async { Ok(()) })
+    });
+}
+
+fn job_options() -> JobOptions {
+    JobOptions::new(1, Duration::from_secs(1)).unwrap()
+}
+
+fn one_job() -> Result<Vec<(u32, ())>, Infallible> {
+    Ok(vec![(0, ())])
+}
+
+#[test]
+fn a_large_job_fits_in_run_jobs() {
+    assert_fits(|peers, worker| async move {
+        let job = |_, (), _| large_job(worker.clone());
+        peers.run_jobs(&job_options(), |_, _| ready(one_job()), job).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_large_load_fits_in_run_jobs() {
+    assert_fits(|peers, worker| async move {
+        let load = |_, _| large(worker.clone(), one_job());
+        peers.run_jobs(&job_options(), load, |_, (), _| ready(Ok::<_, Infallible>(()))).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_large_load_and_a_large_job_fit_in_the_run_jobs_of_a_lease() {
+    assert_fits(|peers, worker| {
+        peers.run(move |lease: Lease<Partitions>| {
+            let worker = worker.clone();
+            async move {
+                let load = |_| large(worker.clone(), one_job());
+                lease.run_jobs(&job_options(), load, |_, ()| large_job(worker.clone())).await;
+                Ok(())
+            }
+        })
+    });
+}
+
+#[test]
+fn a_large_save_fits_in_shards() {
+    assert_fits(|peers, worker| {
+        let shards = Shards::new(worker.clone()).with_save_interval(Duration::from_secs(1));
+        peers.run_each(move |partition| async move {
+            let save = |_| large(worker, Ok::<_, ShardError>(()));
+            shards.serve(&partition, (), save).await.unwrap();
+            Ok(())
+        })
+    });
+}
+
+/// A storage whose calls all have large futures. It finds no key in a batch.
+struct LargeStorage;
+
+impl Storage for LargeStorage {
+    type Key = u32;
+    type Value = u32;
+    type Version = ();
+
+    fn load(&self, _: &u32) -> impl Future<Output = Result<(u32, ()), BoxError>> {
+        holding_buffer(|| Ok((0, ())))
+    }
+
+    fn load_many(&self, _: &[u32]) -> impl Future<Output = Result<Vec<(u32, u32, ())>, BoxError>> {
+        holding_buffer(|| Ok(Vec::new()))
+    }
+
+    fn save(&self, _: Save<'_, Self>) -> impl Future<Output = Result<(), SaveError>> {
+        holding_buffer(|| Ok(()))
+    }
+}
+
+#[test]
+fn large_calls_of_a_storage_fit_in_keyed_state() {
+    assert_fits(|peers, worker| {
+        let state = KeyedState::new(worker.clone(), LargeStorage);
+        peers.run_each(move |partition| async move {
+            let update = async {
+                let increment = |count: &mut u32| {
+                    *count += 1;
+                    Ok::<_, Infallible>(())
+                };
+                state.update(&0, increment).await.unwrap().unwrap();
+                worker.shutdown();
+            };
+            futures_lite::future::zip(state.serve(&partition), update).await.0.unwrap();
+            Ok(())
+        })
     });
 }
