@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, select};
 use n_and_i::{
-    Config, Handle, MemoryRegistry, Partition, Partitions, Peers, ServerTime, ShardError, discover,
+    Config, Handle, MemoryRegistry, Partition, Partitions, Peers, Registry, ServerTime, ShardError,
+    discover,
 };
 use shuttle::future::{JoinHandle, spawn_local as spawn};
 
@@ -58,6 +59,8 @@ pub fn partitions() -> Config<Partitions> {
 /// Runs a group through twelve changes. `host` runs one worker until it has stopped.
 pub async fn churn<S, F>(config: fn() -> Config<S>, host: impl Fn(u32, Peers<S>) -> F)
 where
+    MemoryRegistry: Registry<S>,
+    S: 'static,
     F: Future<Output = ()> + 'static,
 {
     FACTS.take();

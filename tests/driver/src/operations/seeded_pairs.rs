@@ -5,8 +5,10 @@
 
 use std::sync::OnceLock;
 
+use n_and_i::partitions::{self, Answer, ViewReply, ViewRequest};
 use n_and_i::{
-    Group, HandOff, HandOffReply, Left, Registered, RegistrationError, Registry, Request, WorkerId,
+    Group, HandOff, HandOffReply, LeaseStore, Left, PairStore, Registered, RegistrationError,
+    Request, WorkerId,
 };
 use n_and_i_test_support::paused::worker_id;
 
@@ -28,10 +30,8 @@ impl<R> SeededPairs<R> {
     }
 }
 
-impl<R: Registry> Registry for SeededPairs<R> {
-    fn kind(&self) -> &'static str {
-        self.registry.kind()
-    }
+impl<R: PairStore> PairStore for SeededPairs<R> {
+    const KIND: &'static str = R::KIND;
 
     fn recognizes_repeats(&self) -> bool {
         self.registry.recognizes_repeats()
@@ -53,5 +53,26 @@ impl<R: Registry> Registry for SeededPairs<R> {
 
     async fn release(&self, group: &Group, worker: WorkerId, left: Left) {
         self.registry.release(group, self.replace(worker), left).await;
+    }
+}
+
+/// A move needs lease requests, also with pairs.
+impl<R: LeaseStore> LeaseStore for SeededPairs<R> {
+    const KIND: &'static str = R::KIND;
+
+    async fn execute(
+        &self,
+        group: &Group,
+        request: partitions::Request,
+    ) -> Result<Answer, RegistrationError> {
+        self.registry.execute(group, request).await
+    }
+
+    async fn execute_view(
+        &self,
+        group: &Group,
+        request: ViewRequest,
+    ) -> Result<ViewReply, RegistrationError> {
+        self.registry.execute_view(group, request).await
     }
 }

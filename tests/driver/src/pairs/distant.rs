@@ -1,7 +1,7 @@
 //! A slow link for every request of pairs.
 
 use n_and_i::{
-    Config, Group, HandOff, HandOffReply, Handle, Left, Registered, RegistrationError, Registry,
+    Config, Group, HandOff, HandOffReply, Handle, Left, PairStore, Registered, RegistrationError,
     Request, WorkerId,
 };
 use n_and_i_test_support::Link;
@@ -30,10 +30,8 @@ impl Distant {
     }
 }
 
-impl Registry for Distant {
-    fn kind(&self) -> &'static str {
-        "distant"
-    }
+impl PairStore for Distant {
+    const KIND: &'static str = "distant";
 
     async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
         self.deliver(self.link.register(request)).await
@@ -50,5 +48,9 @@ impl Registry for Distant {
 
     async fn release(&self, group: &Group, worker: WorkerId, left: Left) {
         self.deliver(self.link.release(group, worker, left)).await;
+    }
+
+    fn recognizes_repeats(&self) -> bool {
+        false
     }
 }

@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use n_and_i::{
-    Config, Handle, Partitions, Registered, RegistrationError, Registry, Request, WorkerState,
+    Config, Handle, PairStore, Partitions, Registered, RegistrationError, Registry, Request,
+    WorkerState,
 };
 use n_and_i_test_support::paused::{join, pass};
-use n_and_i_test_support::{Link, Log, Server};
+use n_and_i_test_support::{Link, Log, Server, Sharing};
+
+use crate::fixtures::stores::no_hand_offs;
 
 const HOUR: f64 = 3_600.0;
 
@@ -14,10 +17,8 @@ const HOUR: f64 = 3_600.0;
 /// that comes first in every third interval.
 struct SometimesFirst(Link);
 
-impl Registry for SometimesFirst {
-    fn kind(&self) -> &'static str {
-        "sometimes first"
-    }
+impl PairStore for SometimesFirst {
+    const KIND: &'static str = "sometimes first";
 
     async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
         let mut registered = self.0.register(request).await?;
@@ -26,9 +27,15 @@ impl Registry for SometimesFirst {
         }
         Ok(registered)
     }
+
+    fn recognizes_repeats(&self) -> bool {
+        false
+    }
+
+    no_hand_offs!();
 }
 
-fn start<S: Send + 'static>(registry: impl Registry, config: Config<S>) -> Handle {
+fn start<S: Send + 'static>(registry: impl Registry<S>, config: Config<S>) -> Handle {
     let mut peers = join(registry, config);
     let handle = peers.handle();
     tokio::spawn(async move { while peers.next().await.is_some() {} });
@@ -40,24 +47,21 @@ fn warnings(log: &Log) -> usize {
 }
 
 /// Starts a member, and then twice deploys a worker with the `wrong` configuration for an hour.
-async fn assert_one_warning_for_each_deployment<S: Clone + Send + 'static>(
+async fn assert_one_warning_for_each_deployment<S: Sharing>(
     link: Link,
+    member: impl Registry<S>,
     right: Config<S>,
     wrong: Config<S>,
 ) {
     let log = Log::default();
     let _logging = tracing::subscriber::set_default(log.clone());
     link.enable_hand_offs();
-    if link.keeps_leases() {
-        start(link.clone(), right);
-    } else {
-        start(SometimesFirst(link.clone()), right);
-    }
+    start(member, right);
 
     for earlier_deployments in 0..2 {
         pass(HOUR).await;
         assert_eq!(warnings(&log), earlier_deployments);
-        let refused = start(link.clone(), wrong.clone());
+        let refused = start(S::registry(link.clone()), wrong.clone());
         pass(HOUR).await;
         assert_eq!(warnings(&log), earlier_deployments + 1);
         refused.stop();
@@ -74,20 +78,30 @@ fn with_interval(seconds: u64) -> Config {
 
 #[tokio::test(start_paused = true)]
 async fn with_pairs_a_member_warns_once_each_time_a_wrong_deployment_returns() {
-    let link = Server::new().link().pairs_only();
-    assert_one_warning_for_each_deployment(link, with_interval(60), with_interval(70)).await;
+    let link = Server::new().link();
+    let member = SometimesFirst(link.clone());
+    assert_one_warning_for_each_deployment(link, member, with_interval(60), with_interval(70))
+        .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn with_a_long_interval_a_member_warns_once_each_time_a_wrong_deployment_returns() {
-    let link = Server::new().link().pairs_only();
-    assert_one_warning_for_each_deployment(link, with_interval(300), with_interval(200)).await;
+    let link = Server::new().link();
+    let member = SometimesFirst(link.clone());
+    assert_one_warning_for_each_deployment(link, member, with_interval(300), with_interval(200))
+        .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn with_partitions_a_member_warns_once_each_time_a_wrong_deployment_returns() {
     let link = Server::new().link();
-    assert_one_warning_for_each_deployment(link, with_partitions(4), with_partitions(8)).await;
+    assert_one_warning_for_each_deployment(
+        link.clone(),
+        link,
+        with_partitions(4),
+        with_partitions(8),
+    )
+    .await;
 }
 
 /// A report has the parameters of the worker that was refused last, so it keeps changing.

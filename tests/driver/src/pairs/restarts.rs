@@ -1,11 +1,14 @@
 //! A group's only worker exits before its replacement starts, as under `systemctl restart`.
 
 use n_and_i_test_support::paused::{pairs, partitions, pass};
-use n_and_i_tokio::{Config, TestRegistry};
+use n_and_i_tokio::{Config, MemoryRegistry, Registry, TestRegistry};
 use tokio::time::{Duration, Instant};
 
 /// Returns a registry whose worker has just stopped gracefully, after this many intervals.
-async fn stop_after<S>(intervals: f64, config: &Config<S>) -> TestRegistry {
+async fn stop_after<S>(intervals: f64, config: &Config<S>) -> TestRegistry
+where
+    MemoryRegistry: Registry<S>,
+{
     let registry = TestRegistry::new();
     let mut peers = registry.discover(config.clone()).unwrap();
     pass(intervals * config.group().interval().as_secs_f64()).await;
@@ -14,7 +17,10 @@ async fn stop_after<S>(intervals: f64, config: &Config<S>) -> TestRegistry {
     registry
 }
 
-async fn seconds_to_first_lease<S>(registry: &TestRegistry, config: Config<S>) -> f64 {
+async fn seconds_to_first_lease<S>(registry: &TestRegistry, config: Config<S>) -> f64
+where
+    MemoryRegistry: Registry<S>,
+{
     let start = Instant::now();
     let mut peers = registry.discover(config).unwrap();
     while peers.next().await.unwrap().lease().is_none() {}

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use n_and_i::{
-    Config, Group, HandOff, HandOffReply, Handle, Registered, RegistrationError, Registry, Request,
-    WorkerId, WorkerState,
+    Config, Group, HandOff, HandOffReply, Handle, Left, PairStore, Registered, RegistrationError,
+    Request, WorkerId, WorkerState,
 };
 use n_and_i_test_support::paused::{join, pairs, pass};
 use n_and_i_test_support::{Link, Log, Server};
@@ -29,10 +29,8 @@ struct PollLink {
     outage: Arc<Mutex<Option<Outage>>>,
 }
 
-impl Registry for PollLink {
-    fn kind(&self) -> &'static str {
-        "failing polls"
-    }
+impl PairStore for PollLink {
+    const KIND: &'static str = "failing polls";
 
     async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
         self.link.register(request).await
@@ -56,6 +54,12 @@ impl Registry for PollLink {
             }
         }
     }
+
+    fn recognizes_repeats(&self) -> bool {
+        false
+    }
+
+    async fn release(&self, _: &Group, _: WorkerId, _: Left) {}
 }
 
 fn start(link: &PollLink, interval_seconds: u64) -> Handle {

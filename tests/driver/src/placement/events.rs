@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use n_and_i::Registry;
+use n_and_i::LeaseStore;
 use n_and_i::partitions::{PartitionSet, Proposal, ViewRequest};
 use n_and_i::placement::Summary;
 use n_and_i_test_support::Log;
@@ -71,7 +71,7 @@ async fn a_damaged_plan_is_replaced_with_a_warning() {
     pass(30.0).await;
     let plan = read_view(&registry).await.plan;
     let damage = Proposal::new(plan.stamp, plan.text, Some("sum=0".to_owned()), Vec::new());
-    registry.view(balanced().group(), ViewRequest::Propose(damage.unwrap())).await.unwrap();
+    registry.execute_view(balanced().group(), ViewRequest::Propose(damage.unwrap())).await.unwrap();
     pass(120.0).await;
     assert_eq!(logged(&log, "damaged plan replaced"), ["WARN group=feeds"]);
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
 use n_and_i::partitions::{Answer, Request, ViewReply, ViewRequest};
-use n_and_i::{Group, LeaseStore, RegistrationError, Registry};
+use n_and_i::{Group, LeaseStore, RegistrationError};
 use n_and_i_test_support::paused::{partitions, pass};
 use n_and_i_test_support::{Link, Server};
 
@@ -28,7 +28,7 @@ impl LeaseStore for Store {
         self.requests.fetch_add(1, Relaxed);
         pass(0.005).await;
         request.planned = None;
-        self.inner.lease(group, request).await
+        self.inner.execute(group, request).await
     }
 
     async fn execute_view(
@@ -36,7 +36,7 @@ impl LeaseStore for Store {
         group: &Group,
         request: ViewRequest,
     ) -> Result<ViewReply, RegistrationError> {
-        self.inner.view(group, request).await
+        self.inner.execute_view(group, request).await
     }
 }
 

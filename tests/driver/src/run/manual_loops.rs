@@ -7,16 +7,16 @@ mod idle;
 mod late;
 mod styles;
 
-use n_and_i_test_support::Server;
 use n_and_i_test_support::paused::join;
+use n_and_i_test_support::{Server, Sharing};
 use n_and_i_tokio::{Config, Lease, Peers};
 
 const STILL_HELD: &str = "ended lease is still held";
 
-fn join_with_hand_offs<S>(server: &Server, config: Config<S>) -> Peers<S> {
+fn join_with_hand_offs<S: Sharing>(server: &Server, config: Config<S>) -> Peers<S> {
     let link = server.link();
     link.enable_hand_offs();
-    join(link, config)
+    join(S::registry(link), config)
 }
 
 async fn next_lease<S>(peers: &mut Peers<S>) -> Lease<S> {

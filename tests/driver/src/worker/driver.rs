@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use n_and_i::partitions::{Answer, Request, Table};
 use n_and_i::{
-    Config, Group, IdempotencyKey, Instant, Lease, Peers, Reason, Registered, RegistrationError,
-    Registry, Runtime, ServerTime,
+    Config, Group, IdempotencyKey, Instant, Lease, LeaseStore, PairStore, Peers, Reason,
+    Registered, RegistrationError, Runtime, ServerTime,
 };
 use n_and_i_test_support::{Fault, Link, Server};
 use n_and_i_tokio::{TestRegistry, Tokio, discover_on};
 
 use crate::fixtures::spawn::spawn_boxed;
+use crate::fixtures::stores::{no_hand_offs, no_view};
 
 const INTERVAL: Duration = Duration::from_secs(10);
 
@@ -182,20 +183,16 @@ async fn ten_thousand_workers_settle_in_one_process() {
 /// A registry that loses its data after every request.
 struct Forgetful(AtomicU32);
 
-impl Registry for Forgetful {
-    fn kind(&self) -> &'static str {
-        "forgetful"
-    }
+impl LeaseStore for Forgetful {
+    const KIND: &'static str = "forgetful";
 
-    fn keeps_leases(&self) -> bool {
-        true
-    }
-
-    async fn lease(&self, group: &Group, request: Request) -> Result<Answer, RegistrationError> {
+    async fn execute(&self, group: &Group, request: Request) -> Result<Answer, RegistrationError> {
         let count = self.0.fetch_add(1, Ordering::Relaxed);
         let at = ServerTime::from_micros(1_800_000_000_000_000 + u64::from(count));
         Ok(Table::answer(&mut None, group.terms().into(), &request, at, Some(0)))
     }
+
+    no_view!();
 }
 
 #[tokio::test(start_paused = true)]
@@ -221,10 +218,8 @@ struct Restored {
     keys: Mutex<Vec<IdempotencyKey>>,
 }
 
-impl Registry for Restored {
-    fn kind(&self) -> &'static str {
-        "restored"
-    }
+impl PairStore for Restored {
+    const KIND: &'static str = "restored";
 
     fn recognizes_repeats(&self) -> bool {
         true
@@ -243,6 +238,8 @@ impl Registry for Restored {
         let key = if is_inherited { IdempotencyKey::from_u128(1) } else { key };
         self.link.register(request.with_idempotency_key(key)).await
     }
+
+    no_hand_offs!();
 }
 
 #[tokio::test(start_paused = true)]

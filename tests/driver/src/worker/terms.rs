@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use n_and_i::partitions::{Answer, Machine, Output, Request, Terms};
+use n_and_i::partitions::{Machine, Output, Request, Terms};
 use n_and_i::scripts::{self, Call};
-use n_and_i::{Group, Instant, LeaseStore, RegistrationError, Registry, Stamp, WorkerId};
+use n_and_i::{Instant, LeaseStore, PairStore, RegistrationError, Stamp, WorkerId};
 use n_and_i_test_support::Server;
 use n_and_i_test_support::paused::{pairs, partitions};
 use n_and_i_tokio::{Config, MemoryRegistry};
@@ -21,14 +21,6 @@ fn request_on_longer_terms() -> Request {
 
 struct Unreachable;
 
-impl LeaseStore for Unreachable {
-    const KIND: &'static str = "unreachable";
-
-    async fn execute(&self, _: &Group, _: Request) -> Result<Answer, RegistrationError> {
-        Err(RegistrationError::NoAnswer)
-    }
-}
-
 impl scripts::Client for Unreachable {
     async fn run(
         &mut self,
@@ -43,12 +35,9 @@ impl scripts::Client for Unreachable {
 #[tokio::test]
 async fn a_lease_request_with_another_interval_gets_an_error_that_names_both_intervals() {
     let (config, request) = (partitions(4), request_on_longer_terms);
-    let moved = Server::new().link().moved_from(Unreachable);
     for result in [
-        MemoryRegistry::new().lease(config.group(), request()).await,
-        Unreachable.lease(config.group(), request()).await,
+        MemoryRegistry::new().execute(config.group(), request()).await,
         scripts::lease(&mut Unreachable, config.group(), &request()).await,
-        moved.lease(config.group(), request()).await,
     ] {
         let Err(RegistrationError::Configuration(error)) = result else { panic!("{result:?}") };
         let expected = "interval of 10s, must be for the group's 4 partitions at an interval of 5s";

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use n_and_i::partitions::{Answer, Request};
-use n_and_i::{Config, Group, MemoryRegistry, RegistrationError, Registry, Shard, Shards};
+use n_and_i::partitions::{Answer, Request, ViewReply, ViewRequest};
+use n_and_i::{Config, Group, LeaseStore, MemoryRegistry, RegistrationError, Shard, Shards};
 use n_and_i_tokio::{TestRegistry, Tokio, discover_on};
 use tokio::time::sleep;
 
@@ -31,20 +31,22 @@ impl Store {
     }
 }
 
-impl Registry for Store {
-    fn kind(&self) -> &'static str {
-        "failing"
-    }
+impl LeaseStore for Store {
+    const KIND: &'static str = "failing";
 
-    fn keeps_leases(&self) -> bool {
-        true
-    }
-
-    async fn lease(&self, group: &Group, request: Request) -> Result<Answer, RegistrationError> {
+    async fn execute(&self, group: &Group, request: Request) -> Result<Answer, RegistrationError> {
         if self.is_down.load(Ordering::Relaxed) {
             return Err(RegistrationError::NotExecuted("the store is down".into()));
         }
-        self.leases.lease(group, request).await
+        self.leases.execute(group, request).await
+    }
+
+    async fn execute_view(
+        &self,
+        _: &Group,
+        _: ViewRequest,
+    ) -> Result<ViewReply, RegistrationError> {
+        Err(RegistrationError::NoView { registry: Self::KIND })
     }
 }
 

@@ -3,8 +3,8 @@
 use std::cell::Cell;
 use std::convert::Infallible;
 
-use n_and_i::partitions::{Answer, Granted, Request, Says};
-use n_and_i::{Group, JobOptions, MemoryRegistry, RegistrationError, Registry, discover};
+use n_and_i::partitions::{Answer, Granted, Request, Says, ViewReply, ViewRequest};
+use n_and_i::{Group, JobOptions, LeaseStore, MemoryRegistry, RegistrationError, discover};
 use shuttle::future::spawn_local as spawn;
 
 use crate::clock::{Clock, TICK, now, ticks};
@@ -25,18 +25,12 @@ thread_local! {
 /// A registry that assigns the moving partition in every second renewal.
 struct Flapping(MemoryRegistry);
 
-impl Registry for Flapping {
-    fn kind(&self) -> &'static str {
-        "flapping"
-    }
+impl LeaseStore for Flapping {
+    const KIND: &'static str = "flapping";
 
-    fn keeps_leases(&self) -> bool {
-        true
-    }
-
-    async fn lease(&self, group: &Group, request: Request) -> Result<Answer, RegistrationError> {
+    async fn execute(&self, group: &Group, request: Request) -> Result<Answer, RegistrationError> {
         let stays = request.says == Says::Stays;
-        let mut answer = self.0.lease(group, request).await?;
+        let mut answer = self.0.execute(group, request).await?;
         if stays && let Answer::Renewed(renewed) = &mut answer {
             let mut assigned = vec![0];
             let renewal = now() / RENEWAL_TICKS;
@@ -50,6 +44,14 @@ impl Registry for Flapping {
             renewed.more = false;
         }
         Ok(answer)
+    }
+
+    async fn execute_view(
+        &self,
+        _: &Group,
+        _: ViewRequest,
+    ) -> Result<ViewReply, RegistrationError> {
+        Err(RegistrationError::NoView { registry: Self::KIND })
     }
 }
 

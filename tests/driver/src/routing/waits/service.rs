@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use n_and_i::Registry;
+use n_and_i::LeaseStore;
 use n_and_i::partitions::{ViewReply, ViewRequest};
 use n_and_i_test_support::paused::{join, pass};
 use n_and_i_tokio::routing::{Gateway, Owner, Peer};
@@ -102,7 +102,9 @@ impl Service {
     /// Does what `n-and-i drain` does, to the owner of partition 0.
     pub(super) async fn command_drain(&self) {
         let group = self.config.group();
-        let Ok(ViewReply::View(view)) = self.store.link.view(group, ViewRequest::Read).await else {
+        let Ok(ViewReply::View(view)) =
+            self.store.link.execute_view(group, ViewRequest::Read).await
+        else {
             panic!("the group has no view");
         };
         let owner = view.workers.iter().find(|worker| worker.partitions.contains(0)).unwrap();
@@ -112,7 +114,7 @@ impl Service {
             worker: owner.id,
             drain: true,
         };
-        let reply = self.store.link.view(group, command).await;
+        let reply = self.store.link.execute_view(group, command).await;
         assert!(matches!(reply, Ok(ViewReply::Accepted { .. })));
     }
 

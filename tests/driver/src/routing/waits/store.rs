@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use n_and_i::partitions::{self, Answer, ViewReply, ViewRequest};
-use n_and_i::{Group, Registered, RegistrationError, Registry, Request};
+use n_and_i::{Group, LeaseStore, RegistrationError};
 use n_and_i_test_support::{Link, Server};
 use tokio::time::{Instant, sleep};
 
@@ -65,20 +65,10 @@ impl Store {
     }
 }
 
-impl Registry for Store {
-    fn kind(&self) -> &'static str {
-        self.link.kind()
-    }
+impl LeaseStore for Store {
+    const KIND: &'static str = "link";
 
-    fn keeps_leases(&self) -> bool {
-        true
-    }
-
-    async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
-        self.link.register(request).await
-    }
-
-    async fn lease(
+    async fn execute(
         &self,
         group: &Group,
         request: partitions::Request,
@@ -91,10 +81,10 @@ impl Registry for Store {
             sleep(*service_time).await;
             self.traffic.lock().unwrap().queueing += queueing;
         }
-        self.link.lease(group, request).await
+        self.link.execute(group, request).await
     }
 
-    async fn view(
+    async fn execute_view(
         &self,
         group: &Group,
         request: ViewRequest,
@@ -103,6 +93,6 @@ impl Registry for Store {
         if let (ViewRequest::Propose(_), Some(time)) = (&request, self.proposal_time) {
             sleep(time).await;
         }
-        self.link.view(group, request).await
+        self.link.execute_view(group, request).await
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use n_and_i_test_support::paused::{join, pairs, partitions, pass};
-use n_and_i_test_support::{Log, Server};
+use n_and_i_test_support::{Log, Server, Sharing};
 use n_and_i_tokio::{Config, Peers};
 use tokio::time::{advance, interval};
 use tracing::subscriber::set_default;
@@ -40,13 +40,13 @@ async fn consume<S>(mut peers: Peers<S>, round: Round) {
 }
 
 /// Lets a second worker join early in a round of the first, and counts the warnings.
-async fn warnings_in_a_rebalance<S: Clone + 'static>(config: Config<S>, round: Round) -> usize {
+async fn warnings_in_a_rebalance<S: Sharing>(config: Config<S>, round: Round) -> usize {
     let log = Log::default();
     let _logging = set_default(log.clone());
     let server = Server::new();
-    spawn_boxed(consume(join(server.link(), config.clone()), round));
+    spawn_boxed(consume(join(S::registry(server.link()), config.clone()), round));
     pass(15.0).await;
-    let mut newcomer = join(server.link(), config);
+    let mut newcomer = join(S::registry(server.link()), config);
     next_lease(&mut newcomer).await;
     spawn_boxed(read_to_end(newcomer));
     pass(120.0).await;
@@ -75,10 +75,10 @@ async fn a_worker_that_routes_requests_is_warned_of_a_late_read_too() {
 
 #[tokio::test(start_paused = true)]
 async fn the_loop_of_a_frozen_process_is_not_late() {
-    async fn check<S: 'static>(config: Config<S>) {
+    async fn check<S: Sharing>(config: Config<S>) {
         let log = Log::default();
         let _logging = set_default(log.clone());
-        spawn_boxed(consume(join(Server::new().link(), config), Round::Pause));
+        spawn_boxed(consume(join(S::registry(Server::new().link()), config), Round::Pause));
         pass(30.0).await;
         // The clock jumps, and no task runs meanwhile.
         advance(Duration::from_secs(60)).await;

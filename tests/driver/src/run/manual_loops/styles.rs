@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use futures_util::StreamExt;
 use n_and_i_test_support::paused::{pairs, partitions, pass};
-use n_and_i_test_support::{Ledger, Log, Server, Tenure};
+use n_and_i_test_support::{Ledger, Log, Server, Sharing, Tenure};
 use n_and_i_tokio::{Config, Lease, Peers};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -132,7 +132,7 @@ struct Outcome {
 }
 
 /// Replaces workers in a group of three, then adds a fourth, and then stops all, one at a time.
-async fn churn<S: Clone + 'static>(config: Config<S>, style: Style, seconds: f64) -> Outcome {
+async fn churn<S: Sharing>(config: Config<S>, style: Style, seconds: f64) -> Outcome {
     let log = Log::default();
     let _logging = tracing::subscriber::set_default(log.clone());
     let server = Server::new();

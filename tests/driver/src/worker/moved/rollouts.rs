@@ -2,7 +2,7 @@
 
 use n_and_i::Registry;
 use n_and_i_test_support::paused::{join, pairs, partitions, pass};
-use n_and_i_test_support::{Ledger, Link, Server};
+use n_and_i_test_support::{Ledger, Link, Server, Sharing};
 use n_and_i_tokio::Config;
 
 use super::work;
@@ -55,11 +55,12 @@ fn phases() -> impl Iterator<Item = f64> {
 }
 
 /// Moves a group to another server. Returns for how long the average task was not served.
-async fn lost_seconds<S: Send + 'static>(config: &Config<S>, rollout: Rollout, phase: f64) -> f64 {
+async fn lost_seconds<S: Sharing>(config: &Config<S>, rollout: Rollout, phase: f64) -> f64 {
     let (old, new, ledger) = (Server::new(), Server::new(), Ledger::default());
-    let start_old = |worker| work(join(link(&old), config.clone()), worker, &ledger);
-    let start_new =
-        |worker| work(join(link(&new).moved_from(link(&old)), config.clone()), worker, &ledger);
+    let start_old = |worker| work(join(S::registry(link(&old)), config.clone()), worker, &ledger);
+    let start_new = |worker| {
+        work(join(S::registry(link(&new)).moved_from(link(&old)), config.clone()), worker, &ledger)
+    };
     let old_workers: Vec<_> = (0..WORKERS).map(start_old).collect();
     pass(40.0 + phase).await;
 

@@ -2,7 +2,7 @@
 
 use n_and_i::Registry;
 use n_and_i_test_support::paused::{join, pairs, partitions, pass};
-use n_and_i_test_support::{Ledger, Log, Server};
+use n_and_i_test_support::{Ledger, Log, Server, Sharing};
 use n_and_i_tokio::{Config, Handle};
 use tracing::Level;
 use tracing::subscriber::set_default;
@@ -12,31 +12,30 @@ use super::work;
 const WARNING: &str = "old group was not found";
 
 /// Starts a worker with a ledger of its own, because a wrong move does give two owners.
-fn start<S: Send + 'static>(registry: impl Registry, config: &Config<S>) -> Handle {
+fn start<S: Send + 'static>(registry: impl Registry<S>, config: &Config<S>) -> Handle {
     work(join(registry, config.clone()), 0, &Ledger::default())
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_wrong_server_name_or_prefix_is_logged_once_and_at_once() {
-    async fn check<S: Send + 'static>(config: Config<S>) {
+    async fn check<S: Sharing>(config: Config<S>) {
         for (is_server_wrong, name, prefix) in
             [(true, "feeds", ""), (false, "fedes", ""), (false, "feeds", "prod:")]
         {
             let log = Log::default();
             let _logging = set_default(log.clone());
             let [old, wrong, new] = [(); 3].map(|()| Server::new());
-            start(old.link(), &config);
+            start(S::registry(old.link()), &config);
             pass(20.0).await;
 
             let named = if is_server_wrong { wrong.link() } else { old.link() };
-            let kind = named.kind();
-            let moved = new.link().moved_from(named).with_old_name(name).unwrap();
+            let moved = S::registry(new.link()).moved_from(named).with_old_name(name).unwrap();
             start(moved.with_old_prefix(prefix).unwrap(), &config);
             pass(1.0).await;
             let event = log.find(WARNING).expect("the warning");
             assert_eq!(event.level, Level::WARN);
             let place = ["registry", "old_name", "old_prefix"].map(|field| &event.fields[field]);
-            assert_eq!(place, [kind, name, prefix]);
+            assert_eq!(place, ["link", name, prefix]);
 
             pass(60.0).await;
             assert_eq!(log.count(WARNING), 1);
@@ -48,12 +47,12 @@ async fn a_wrong_server_name_or_prefix_is_logged_once_and_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_correct_move_logs_no_warning_whenever_a_new_worker_restarts() {
-    async fn check<S: Send + 'static>(config: Config<S>) {
+    async fn check<S: Sharing>(config: Config<S>) {
         let log = Log::default();
         let _logging = set_default(log.clone());
         let (old, new) = (Server::new(), Server::new());
-        let start_new = || start(new.link().moved_from(old.link()), &config);
-        let old_worker = start(old.link(), &config);
+        let start_new = || start(S::registry(new.link()).moved_from(old.link()), &config);
+        let old_worker = start(S::registry(old.link()), &config);
         pass(20.0).await;
         start_new();
         for second in 0..60 {
