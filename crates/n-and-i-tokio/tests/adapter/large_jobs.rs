@@ -97,6 +97,7 @@ fn job_options() -> JobOptions {
     JobOptions::new(1, Duration::from_secs(1)).unwrap()
 }
 
+#[expect(clippy::unnecessary_wraps, reason = "it is the result of a load")]
 fn one_job() -> Result<Vec<(u32, ())>, Infallible> {
     Ok(vec![(0, ())])
 }

@@ -134,7 +134,8 @@ fn merged_changes_keep_the_first_drain_deadline() {
 
 #[test]
 fn lease_waiters_finish_on_a_rebalance_an_expiry_or_a_drop_but_not_on_a_renewal() {
-    let cases: [(&str, fn(&mut Group)); 3] = [
+    type Begin = fn(&mut Group);
+    let cases: [(&str, Begin); 3] = [
         ("rebalancing", |group| group.join_without_jobs()),
         ("expired", |group| group.registry.cut()),
         ("renewed", |_| {}),

@@ -58,7 +58,7 @@ async fn work_restarts_if_is_live_has_reported_the_expiry() {
         while partition.is_live() {
             pass(0.01).await;
         }
-        pending().await
+        pending::<()>().await;
     });
     assert_eq!(starts.await, 2);
 }
@@ -69,7 +69,7 @@ async fn work_restarts_if_remaining_has_reported_the_expiry() {
         while !partition.remaining().is_zero() {
             pass(0.01).await;
         }
-        pending().await
+        pending::<()>().await;
     });
     assert_eq!(starts.await, 2);
 }
@@ -78,7 +78,7 @@ async fn work_restarts_if_remaining_has_reported_the_expiry() {
 async fn work_restarts_if_ended_has_reported_the_expiry_to_a_spawned_task() {
     let starts = starts_of(|partition| async move {
         tokio::spawn(partition.ended());
-        pending().await
+        pending::<()>().await;
     });
     assert_eq!(starts.await, 2);
 }
