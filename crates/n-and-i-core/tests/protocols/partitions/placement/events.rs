@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use n_and_i_core::placement::{ByCount, Cause, Diagnostic, MAX_PARTITIONS};
+use n_and_i_core::partitions::placement::{ByCount, Cause, Diagnostic, MAX_PARTITIONS};
 
 use super::group::{BY_COUNT, Group, Tally};
 use crate::effort::short_or_full;

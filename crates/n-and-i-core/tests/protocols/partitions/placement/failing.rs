@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use n_and_i_core::partitions::PartitionSet;
-use n_and_i_core::placement::{Cause, Diagnostic};
+use n_and_i_core::partitions::placement::{Cause, Diagnostic};
 
 use super::group::{BY_COUNT, Group};
 

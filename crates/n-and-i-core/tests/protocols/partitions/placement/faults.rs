@@ -1,7 +1,7 @@
 //! Wrong plans, damaged notes, and workers that cannot plan.
 
+use n_and_i_core::partitions::placement::{ByCount, Diagnostic, Part};
 use n_and_i_core::partitions::{Note, PartitionSet, Proposal, ViewReply, ViewRequest};
-use n_and_i_core::placement::{ByCount, Diagnostic, Part};
 use n_and_i_lease_table_tests::world::{Random, seeds};
 
 use super::group::Group;

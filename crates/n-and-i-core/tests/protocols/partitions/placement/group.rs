@@ -4,11 +4,11 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
+use n_and_i_core::partitions::placement::{Diagnostic, Failing, Placer, Summary, Unit};
 use n_and_i_core::partitions::{
     Answer, Machine, Notes, Output, PartitionSet, Request, Table, Terms, View, ViewReply,
     ViewRequest,
 };
-use n_and_i_core::placement::{Diagnostic, Failing, Placer, Summary, Unit};
 use n_and_i_core::{Instant, ServerTime, WorkerId};
 
 const TICK: Duration = Duration::from_millis(20);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use n_and_i_core::placement::{Failing, Streak};
+use n_and_i_core::partitions::placement::{Failing, Streak};
 use n_and_i_core::{Instant, WorkerId};
 
 use super::group::Group;

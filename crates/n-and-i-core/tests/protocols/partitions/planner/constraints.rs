@@ -1,7 +1,7 @@
 //! Avoided workers, pinned partitions, too-hot partitions and arbitrary input.
 
-use n_and_i_core::placement::Load;
-use n_and_i_core::placement::planner::{Move, Partition, Reason, Worker};
+use n_and_i_core::partitions::placement::Load;
+use n_and_i_core::partitions::placement::planner::{Move, Partition, Reason, Worker};
 use n_and_i_lease_table_tests::world::{Random, seeds};
 
 use super::group::Group;

@@ -1,7 +1,7 @@
 //! A group that applies each plan at once, and random loads for it.
 
-use n_and_i_core::placement::Load;
-use n_and_i_core::placement::planner::{self, Outcome, Partition, Worker};
+use n_and_i_core::partitions::placement::Load;
+use n_and_i_core::partitions::placement::planner::{self, Outcome, Partition, Worker};
 use n_and_i_lease_table_tests::world::Random;
 
 #[derive(Clone, Debug)]

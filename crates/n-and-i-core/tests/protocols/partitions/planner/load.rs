@@ -1,6 +1,6 @@
 //! Smoothing and encoding of loads.
 
-use n_and_i_core::placement::Load;
+use n_and_i_core::partitions::placement::Load;
 use n_and_i_lease_table_tests::world::{Random, seeds};
 
 #[test]

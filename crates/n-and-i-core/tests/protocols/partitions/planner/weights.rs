@@ -1,6 +1,6 @@
 //! Each worker gets a share in proportion to its weight.
 
-use n_and_i_core::placement::planner::Reason;
+use n_and_i_core::partitions::placement::planner::Reason;
 use n_and_i_lease_table_tests::world::{Random, seeds};
 
 use super::group::{Group, events, uniform, zipf};

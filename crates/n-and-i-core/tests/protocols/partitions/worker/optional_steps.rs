@@ -2,9 +2,9 @@
 
 use std::num::NonZeroU32;
 
+use n_and_i_core::partitions::placement::{Streak, Summary};
 use n_and_i_core::partitions::worker::{FailedWork, Impact, Miss, TaskCount};
 use n_and_i_core::partitions::{Phase, View, WorkerView};
-use n_and_i_core::placement::{Streak, Summary};
 
 use super::*;
 
