@@ -108,7 +108,7 @@ use alloc::collections::VecDeque;
 use core::time::Duration;
 
 use crate::partitions::placement::Placer;
-use crate::partitions::{self, Answer, Machine, PartitionSet, Renewed, Terms, ViewVersion};
+use crate::partitions::{self, Answer, Machine, PartitionSet, Renewed, Terms};
 use crate::time::Instant;
 use crate::worker_id::WorkerId;
 use directory::Directory;
@@ -209,10 +209,6 @@ pub struct Worker {
     /// The partitions that the load-balancing plan assigns to this worker, as last passed to the
     /// machine. `None` if there is no plan to follow, so that partitions are shared by count.
     planned: Option<PartitionSet>,
-    /// Whether the store's schema is too old to support plans, in which case the worker follows no
-    /// plan. Such a store grants partitions by count. If the worker released a partition because of
-    /// the plan, the store would immediately grant it again.
-    ignores_plans: bool,
     /// How many partitions no member has room for, as last reported in [`Diagnostic::NoRoom`].
     without_room: u32,
     /// How many moves are postponed because their partitions are pinned, as last reported in
@@ -260,7 +256,6 @@ impl Worker {
             views: ViewRequests::default(),
             reports: WorkReports::new(weight.is_some()),
             planned: None,
-            ignores_plans: false,
             without_room: 0,
             postponed_moves: 0,
             now,
@@ -582,10 +577,9 @@ impl Worker {
 
     /// Passes a renewal to all parts other than the machine.
     fn share_renewal(&mut self, now: Instant, renewed: &Renewed) {
-        if let Some(step) = self.steering.handle_renewal(now, renewed, interval(self.terms())) {
+        if let Some(step) = self.steering.handle_renewal(renewed) {
             self.report(Diagnostic::Drain(step));
         }
-        self.ignores_plans = renewed.version == Some(ViewVersion::outdated_schema());
         // Give the placer the recorded loads and failures first, so that it reacts to new failures
         // with this renewal.
         self.sample_if_due(now);
@@ -607,7 +601,7 @@ impl Worker {
         while let Some(step) = self.steering.apply(self.now, &mut self.machine) {
             self.report(Diagnostic::Drain(step));
         }
-        let planned = if self.ignores_plans { None } else { self.placer.planned() };
+        let planned = self.placer.planned();
         self.machine.set_awaits_part(self.placer.awaits_part());
         if planned != self.planned.as_ref() {
             self.planned = planned.cloned();

@@ -15,7 +15,6 @@
 mod last_worker;
 
 use core::fmt;
-use core::time::Duration;
 
 use crate::partitions::{Machine, Renewed, Says};
 use crate::time::Instant;
@@ -163,14 +162,9 @@ impl Steering {
     /// Applies the member count and the operator's command that a renewal carries. If an unforced
     /// drain has left the group without a member, cancels the drain and returns
     /// [`DrainStep::Cancelled`].
-    pub(super) fn handle_renewal(
-        &mut self,
-        now: Instant,
-        renewed: &Renewed,
-        interval: Duration,
-    ) -> Option<DrainStep> {
+    pub(super) fn handle_renewal(&mut self, renewed: &Renewed) -> Option<DrainStep> {
         self.is_alone = renewed.members == 1 && !renewed.is_filling;
-        let was_last = self.last_worker.handle_renewal(now, renewed, interval);
+        let was_last = self.last_worker.handle_renewal(renewed);
         let is_cancelled = was_last && self.intent == DrainIntent::DrainUnlessLast;
         if is_cancelled {
             self.intent = DrainIntent::Serve;

@@ -8,10 +8,7 @@
 //! The check waits for that answer, reads its member count, and then ends. If the other workers
 //! later stop or are drained by force, this worker stays drained.
 
-use core::time::Duration;
-
-use crate::partitions::{Renewed, Says, ViewVersion};
-use crate::time::Instant;
+use crate::partitions::{Renewed, Says};
 
 /// What the check waits for.
 #[derive(Clone, Copy, Debug, Default)]
@@ -25,12 +22,6 @@ pub(super) enum LastWorkerCheck {
     Unannounced,
     /// The request in flight announces the drain.
     Announced,
-    /// The store uses an old PostgreSQL schema that predates drains. That schema keeps a drained
-    /// worker's share as a vacancy for half an interval, and counts the vacancy as a member. So the
-    /// member count falls to 0 only after the vacancies have expired. The check therefore keeps
-    /// examining renewals up to `until`, which is a whole interval after the announcement was
-    /// answered.
-    AwaitsVacancies { until: Instant },
 }
 
 impl LastWorkerCheck {
@@ -47,23 +38,13 @@ impl LastWorkerCheck {
 
     /// Advances the check with the store's answer. Returns whether that answer shows that the drain
     /// has left no member.
-    pub(super) fn handle_renewal(
-        &mut self,
-        now: Instant,
-        renewed: &Renewed,
-        interval: Duration,
-    ) -> bool {
-        *self = match *self {
-            Self::Idle | Self::Unannounced => return false,
-            // The store is recovering from data loss, and its count is too low until all members
-            // have reported back. So wait for a later renewal.
-            _ if renewed.is_filling => return false,
-            Self::Announced if renewed.version == Some(ViewVersion::outdated_schema()) => {
-                Self::AwaitsVacancies { until: now.saturating_add(interval) }
-            }
-            Self::AwaitsVacancies { until } if now < until => *self,
-            _ => Self::Idle,
-        };
+    pub(super) fn handle_renewal(&mut self, renewed: &Renewed) -> bool {
+        // While the store is recovering from data loss, its count is too low until all members have
+        // reported back. So wait for a later renewal.
+        if !matches!(self, Self::Announced) || renewed.is_filling {
+            return false;
+        }
+        *self = Self::Idle;
         renewed.members == 0
     }
 }

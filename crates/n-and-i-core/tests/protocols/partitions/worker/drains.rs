@@ -1,7 +1,5 @@
 //! When a drain of the whole worker is refused, cancelled or left incomplete.
 
-use n_and_i_core::partitions::ViewVersion;
-
 use super::*;
 
 #[test]
@@ -34,25 +32,4 @@ fn a_drain_that_a_forced_stop_interrupts_is_not_reported_as_completed() {
     scene.run(INTERVAL);
     assert_eq!(scene.drain_steps(), [DrainStep::Started]);
     assert!(!scene.workers[0].is_drained());
-}
-
-/// An old PostgreSQL schema counts the drained worker's own vacancy as a member for a while.
-#[test]
-fn on_an_outdated_schema_a_drain_is_cancelled_only_if_no_member_is_left_within_an_interval() {
-    for (deserted_after, is_cancelled) in [(INTERVAL / 2, true), (INTERVAL * 2, false)] {
-        let mut scene = Scene::with(2);
-        scene.workers.truncate(1);
-        let _holds = scene.hold_all(0);
-        let deserted_at = scene.now.saturating_add(deserted_after);
-        scene.workers[0].handle_drain(scene.now, false).unwrap();
-        while scene.now < deserted_at.saturating_add(INTERVAL) {
-            let (request, answer) = scene.intercept_renewal();
-            let Answer::Renewed(mut renewed) = answer else { panic!("{answer:?}") };
-            renewed.version = Some(ViewVersion::outdated_schema());
-            renewed.members = u32::from(scene.now < deserted_at);
-            let answer = Answer::Renewed(renewed);
-            scene.workers[0].handle_dated_answer(scene.now, request.number, answer);
-        }
-        assert_eq!(scene.drain_steps().contains(&DrainStep::Cancelled), is_cancelled);
-    }
 }
