@@ -117,6 +117,10 @@ use reports::WorkReports;
 use steering::Steering;
 use views::ViewRequests;
 
+#[doc(inline)]
+pub use super::placement::{
+    ByCount, Cause, Diagnostic as PlacementDiagnostic, Planned, Planning, Streak,
+};
 pub use directory::{Lookup, MAX_WAIT, Miss, Peer, Ticket};
 pub use failures::{FailedWork, Impact};
 pub use holds::Hold;

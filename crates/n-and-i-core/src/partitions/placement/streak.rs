@@ -26,7 +26,7 @@ const MARGIN: Duration = Duration::from_secs(2);
 /// ```
 /// use core::time::Duration;
 /// use n_and_i_core::Instant;
-/// use n_and_i_core::partitions::placement::Streak;
+/// use n_and_i_core::partitions::worker::Streak;
 ///
 /// let at = |seconds| Instant::ORIGIN.saturating_add(Duration::from_secs(seconds));
 /// let mut streak = Streak::default();

@@ -64,6 +64,14 @@ fn after_begin_leaving_one_drain_report_also_covers_an_earlier_rebalance() {
     assert!(worker.drained_at(3_700).is_some());
 }
 
+#[test]
+fn a_repeated_begin_leaving_does_not_hand_off_tasks_that_still_run() {
+    let mut worker = leaving_at(2_600, AWAITED);
+    worker.input_at(2_700, Machine::begin_leaving);
+    assert_eq!(worker.machine.left(), None);
+    assert!(worker.drained_at(2_800).is_some());
+}
+
 /// With only the latest pair, the successor would get tasks that other workers still own.
 #[test]
 fn a_place_that_is_left_during_a_rebalance_has_both_pairs_and_the_latest_comes_first() {
