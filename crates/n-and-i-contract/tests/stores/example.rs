@@ -6,7 +6,7 @@ mod adapter;
 
 use std::time::Duration;
 
-use n_and_i::{Config, Registered, RegistrationError, Registry, Request, Stamp};
+use n_and_i::{Config, PairStore, RegistrationError, Request, Stamp};
 use n_and_i_contract::Contract;
 use n_and_i_lease_table_tests::damage::reveals;
 use n_and_i_test_support::{FaultProxy, Port, RedisServer};
@@ -82,30 +82,4 @@ async fn the_example_hides_a_password_that_redis_quotes() {
             assert!(shown.contains("unknown command") && !reveals(&shown, "sesame"), "{shown}");
         }
     }
-}
-
-/// An adapter whose author has overlooked the methods that declare what it supports.
-struct Undeclared(Adapter);
-
-impl Registry for Undeclared {
-    fn kind(&self) -> &'static str {
-        self.0.kind()
-    }
-
-    async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
-        self.0.register(request).await
-    }
-}
-
-#[tokio::test]
-async fn the_report_names_what_was_skipped_and_why() {
-    let server = RedisServer::start();
-    let connect = async || Undeclared(Adapter::new(server.client()));
-    let report = Contract::new().check(Tokio::new(), connect).await.unwrap().to_string();
-    let skipped: Vec<_> = report.lines().filter(|line| line.starts_with("NOT CHECKED")).collect();
-    let expected = [
-        "NOT CHECKED  repeated registrations with pairs: `Registry::recognizes_repeats` returns false",
-        "NOT CHECKED  partitions: `Registry::keeps_leases` returns false",
-    ];
-    assert_eq!(skipped, expected);
 }

@@ -12,8 +12,8 @@ use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::RedisServer;
 use n_and_i_tokio::Tokio;
 
-/// The checks of pairs, and those of partitions.
-const ALL: usize = 13 + 16;
+/// The checks of pairs, those of partitions, and the one of both.
+const ALL: usize = 13 + 15 + 1;
 
 fn contract() -> Contract {
     Contract::new().with_interval(Duration::from_millis(400)).expect("an interval")

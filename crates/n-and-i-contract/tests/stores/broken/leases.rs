@@ -1,14 +1,16 @@
 //! Leases with a fault.
 
 use futures_lite::future::yield_now;
-use n_and_i::partitions::{Answer, Era, Request, Says};
-use n_and_i::{Group, RegistrationError, Registry, ServerTime};
+use n_and_i::partitions::{Answer, Era, Request, Says, ViewReply, ViewRequest};
+use n_and_i::{Group, LeaseStore, RegistrationError, ServerTime};
 
 use super::fault::Fault;
 use super::registry::Broken;
 
-impl Broken {
-    pub(crate) async fn answer(
+impl LeaseStore for Broken {
+    const KIND: &'static str = "broken";
+
+    async fn execute(
         &self,
         group: &Group,
         mut request: Request,
@@ -23,7 +25,7 @@ impl Broken {
         if self.fault == Fault::FailsOtherTerms && has_other_terms {
             return Err(RegistrationError::NotExecuted("other terms".into()));
         }
-        let mut answer = self.inner.lease(&group, request).await?;
+        let mut answer = self.inner.execute(&group, request).await?;
         self.shared().locked.remove(&tag);
         if let (Fault::Racy, Answer::Renewed(renewed)) = (self.fault, &mut answer) {
             // Concurrent requests read the same value.
@@ -36,6 +38,16 @@ impl Broken {
         Ok(answer)
     }
 
+    async fn execute_view(
+        &self,
+        _: &Group,
+        _: ViewRequest,
+    ) -> Result<ViewReply, RegistrationError> {
+        Err(RegistrationError::NoView { registry: Self::KIND })
+    }
+}
+
+impl Broken {
     /// Applies the fault to a request.
     fn mishear(&self, tag: &str, request: &mut Request) {
         let mut shared = self.shared();

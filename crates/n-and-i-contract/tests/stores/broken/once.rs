@@ -5,7 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use n_and_i::{Group, Registered, RegistrationError, Registry, Request, partitions};
+use n_and_i::partitions::{self, ViewReply, ViewRequest};
+use n_and_i::{
+    Group, HandOff, HandOffReply, LeaseStore, Left, PairStore, Registered, RegistrationError,
+    Request, WorkerId,
+};
 use n_and_i_contract::{Breach, Check};
 use n_and_i_tokio::Tokio;
 use tokio::time::sleep;
@@ -22,7 +26,9 @@ struct BreachesOnce {
     was_slow: AtomicBool,
 }
 
-impl Registry for BreachesOnce {
+impl PairStore for BreachesOnce {
+    const KIND: &'static str = "breaches once";
+
     async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
         let name = request.group().name();
         if name.contains("-stamps-pairs-0") {
@@ -34,26 +40,45 @@ impl Registry for BreachesOnce {
         }
     }
 
-    async fn lease(
+    fn recognizes_repeats(&self) -> bool {
+        false
+    }
+
+    async fn hand_off(
+        &self,
+        _: &Group,
+        _: WorkerId,
+        _: HandOff,
+    ) -> Result<HandOffReply, RegistrationError> {
+        Err(RegistrationError::NotExecuted("no hand-offs".into()))
+    }
+
+    async fn release(&self, _: &Group, _: WorkerId, _: Left) {}
+}
+
+impl LeaseStore for BreachesOnce {
+    const KIND: &'static str = "breaches once";
+
+    async fn execute(
         &self,
         group: &Group,
         request: partitions::Request,
     ) -> Result<partitions::Answer, RegistrationError> {
         if !group.name().ends_with(&self.suffix) {
-            return self.broken.inner.lease(group, request).await;
+            return self.broken.inner.execute(group, request).await;
         }
         if !self.was_slow.swap(true, Ordering::Relaxed) {
             sleep(Duration::from_millis(100)).await;
         }
-        self.broken.lease(group, request).await
+        self.broken.execute(group, request).await
     }
 
-    fn keeps_leases(&self) -> bool {
-        true
-    }
-
-    fn kind(&self) -> &'static str {
-        "breaches once"
+    async fn execute_view(
+        &self,
+        group: &Group,
+        request: ViewRequest,
+    ) -> Result<ViewReply, RegistrationError> {
+        self.broken.execute_view(group, request).await
     }
 }
 
@@ -61,7 +86,7 @@ impl Registry for BreachesOnce {
 /// attempt of `check`.
 async fn only_breach(fault: Fault, check: Check, sharing: &str) -> Breach {
     let registry = Arc::new(BreachesOnce {
-        broken: Broken::leasing(fault),
+        broken: Broken::new(fault),
         suffix: format!("-{check}-{sharing}-0"),
         was_slow: AtomicBool::new(false),
     });

@@ -1,7 +1,7 @@
 //! Views with a fault.
 
 use n_and_i::partitions::{Answer, Note, Request, ViewReply, ViewRequest, ViewVersion};
-use n_and_i::{Group, LeaseStore, MemoryRegistry, RegistrationError, Registry};
+use n_and_i::{Group, LeaseStore, MemoryRegistry, RegistrationError};
 use n_and_i_contract::{Check, Contract};
 use n_and_i_tokio::Tokio;
 
@@ -16,7 +16,6 @@ enum ViewFault {
     TrimsNotes,
     HidesCommand,
     PublishesReports,
-    ListsNothing,
 }
 
 #[derive(Clone)]
@@ -26,7 +25,7 @@ impl LeaseStore for BrokenView {
     const KIND: &'static str = "broken";
 
     async fn execute(&self, group: &Group, request: Request) -> Result<Answer, RegistrationError> {
-        let mut answer = self.0.lease(group, request).await?;
+        let mut answer = self.0.execute(group, request).await?;
         if let Answer::Renewed(renewed) = &mut answer {
             match self.1 {
                 ViewFault::ConstantVersion => renewed.version = Some(ViewVersion::of(0)),
@@ -54,31 +53,26 @@ impl LeaseStore for BrokenView {
         {
             request = ViewRequest::Publish { worker: *worker, note: note.clone() };
         }
-        self.0.view(group, request).await
-    }
-
-    async fn tags(&self) -> Result<Vec<String>, RegistrationError> {
-        let refusal = RegistrationError::NoView { registry: Self::KIND };
-        (self.1 == ViewFault::ListsNothing).then(Vec::new).ok_or(refusal)
+        self.0.execute_view(group, request).await
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn each_fault_in_views_is_found_by_its_check() {
-    for (fault, by) in [
-        (ViewFault::ConstantVersion, Check::View),
-        (ViewFault::RestlessVersion, Check::View),
-        (ViewFault::HidesNoteNumber, Check::View),
-        (ViewFault::TrimsNotes, Check::View),
-        (ViewFault::HidesCommand, Check::View),
-        (ViewFault::PublishesReports, Check::View),
-        (ViewFault::ListsNothing, Check::Listing),
+    for fault in [
+        ViewFault::ConstantVersion,
+        ViewFault::RestlessVersion,
+        ViewFault::HidesNoteNumber,
+        ViewFault::TrimsNotes,
+        ViewFault::HidesCommand,
+        ViewFault::PublishesReports,
     ] {
         // The inner registry is sound, and runs on Tokio's paused clock.
-        let registry = BrokenView(Broken::new(Fault::OnlyPairs).inner, fault);
-        let report =
-            Contract::new().check(Tokio::with_tokio_clock(), async || registry.clone()).await;
+        let registry = BrokenView(Broken::new(Fault::NoHandOffs).inner, fault);
+        let report = Contract::new()
+            .check_partitions(Tokio::with_tokio_clock(), async || registry.clone())
+            .await;
         let breaches = report.expect_err("it is broken");
-        assert_eq!(super::found(&breaches, true), [by].into(), "{fault:?}: {breaches}");
+        assert_eq!(super::found(&breaches, true), [Check::View].into(), "{fault:?}: {breaches}");
     }
 }

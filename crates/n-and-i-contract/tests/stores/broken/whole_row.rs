@@ -115,7 +115,7 @@ async fn check(writes: Writes, data_loss: DataLoss) -> Result<Report, Breaches> 
         data_loss,
         clock,
     };
-    Contract::new().check(Tokio::with_tokio_clock(), async || store.clone()).await
+    Contract::new().check_partitions(Tokio::with_tokio_clock(), async || store.clone()).await
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,0 +1,48 @@
+//! The check of a registry that serves both protocols.
+
+use n_and_i::{LeaseStore, PairStore, Runtime};
+
+use super::pairs::refusals::names_both;
+use super::partitions::scripted::ScriptedGroup;
+use crate::group::Group;
+use crate::subject::Ask;
+use crate::verdict::{Checked, Stop};
+
+/// Checks that a group of either protocol refuses the workers of the other one.
+pub(crate) async fn other_protocol<R: PairStore + LeaseStore, T: Runtime>(
+    group: &mut Group<'_, R, T>,
+) -> Checked {
+    table_refuses_pairs(group).await?;
+    counters_refuse_partitions(&group.sibling_named("counted")).await?;
+    Ok(None)
+}
+
+async fn table_refuses_pairs<R: PairStore + LeaseStore, T: Runtime>(
+    group: &Group<'_, R, T>,
+) -> Result<(), Stop> {
+    let mut members = ScriptedGroup::of(group);
+    let mut member = members.found().await?;
+    let pairs = group.on_terms(group.config.interval(), None);
+    let ask = Ask::through(1);
+    let answer = group.subject.ask(&pairs, &ask).await?;
+    if let Err(stop) = names_both(group, &pairs, ask, &answer) {
+        return Err(if members.may_have_expired() { Stop::Missed } else { stop });
+    }
+    // The refused registration must have left the table intact.
+    members.renew(&mut member).await.map(drop)
+}
+
+async fn counters_refuse_partitions<R: PairStore + LeaseStore, T: Runtime>(
+    group: &Group<'_, R, T>,
+) -> Result<(), Stop> {
+    let pairs = group.on_terms(group.config.interval(), None);
+    let begun = group.subject.runtime.now();
+    let ask = Ask::through(1);
+    let answer = group.subject.ask(&pairs, &ask).await?;
+    if answer.is_err() {
+        return Err(group.breach_in(&pairs, &ask, &answer, "a successful registration"));
+    }
+    let mut others = ScriptedGroup::since(group, begun);
+    let mut stranger = others.is_refused(pairs.terms()).await?;
+    others.take_over(&mut stranger, pairs.terms(), true).await
+}
