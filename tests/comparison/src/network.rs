@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use n_and_i::partitions::{Answer, Request, ViewReply, ViewRequest};
 use n_and_i::{
-    Group, HandOff, HandOffReply, Left, MemoryRegistry, Registered, RegistrationError, Registry,
-    WorkerId,
+    Group, HandOff, HandOffReply, LeaseStore, Left, MemoryRegistry, PairStore, Registered,
+    RegistrationError, WorkerId,
 };
 use rand::RngExt;
 use tokio::sync::Semaphore;
@@ -173,10 +173,8 @@ impl Link {
     }
 }
 
-impl Registry for Link {
-    fn kind(&self) -> &'static str {
-        "link"
-    }
+impl PairStore for Link {
+    const KIND: &'static str = "link";
 
     fn recognizes_repeats(&self) -> bool {
         true
@@ -221,22 +219,22 @@ impl Registry for Link {
         // A release is best effort, so its sender hears of no failure.
         let _ = self.send(release).await;
     }
+}
 
-    fn keeps_leases(&self) -> bool {
-        true
-    }
+impl LeaseStore for Link {
+    const KIND: &'static str = "link";
 
-    async fn lease(&self, group: &Group, request: Request) -> Result<Answer, RegistrationError> {
+    async fn execute(&self, group: &Group, request: Request) -> Result<Answer, RegistrationError> {
         let group = group.clone();
-        self.send(move |data| async move { data.lease(&group, request).await }).await
+        self.send(move |data| async move { data.execute(&group, request).await }).await
     }
 
-    async fn view(
+    async fn execute_view(
         &self,
         group: &Group,
         request: ViewRequest,
     ) -> Result<ViewReply, RegistrationError> {
         let group = group.clone();
-        self.send(move |data| async move { data.view(&group, request).await }).await
+        self.send(move |data| async move { data.execute_view(&group, request).await }).await
     }
 }

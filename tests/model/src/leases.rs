@@ -10,7 +10,7 @@ use std::fmt;
 use std::time::Duration;
 
 use n_and_i::WorkerId;
-use n_and_i::partitions::{Answer, Machine, Output, PartitionSet, Request, Table, Terms};
+use n_and_i_core::partitions::{Answer, Machine, Output, PartitionSet, Request, Table, Terms};
 use n_and_i_core::{Instant, ServerTime};
 use stateright::{Checker, Model, Property};
 

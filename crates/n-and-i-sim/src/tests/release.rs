@@ -11,7 +11,7 @@ use crate::random::Random;
 pub(super) struct Release {
     pub(super) version: u32,
     pub(super) replicas: usize,
-    /// How many workers in each process share one registry value.
+    /// How many workers each process runs.
     pub(super) workers: usize,
     pub(super) interval: Duration,
     /// `None` shares by pairs.

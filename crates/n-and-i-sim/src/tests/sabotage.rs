@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use n_and_i::partitions::{Note, PartitionSet, Proposal, View, ViewReply, ViewRequest};
-use n_and_i::placement::{Cause, Part, Summary};
 use n_and_i::store::Store;
+use n_and_i_core::partitions::placement::{Cause, Part, Summary};
 use n_and_i_core::{ServerTime, WorkerId};
 
 use super::ledger::SharedLedger;

@@ -14,7 +14,7 @@ use http_body::Body as _;
 use http_body_util::BodyExt;
 use n_and_i::WorkerId;
 use n_and_i::partitions::View;
-use n_and_i::placement::{Note, UnreachableAddress};
+use n_and_i_core::partitions::placement::{Note, UnreachableAddress};
 use n_and_i_tower::Body;
 
 use super::callers::Calls;
