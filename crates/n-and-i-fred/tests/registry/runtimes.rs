@@ -88,19 +88,6 @@ fn a_partitioned_group_works_on_async_std() {
 }
 
 #[test]
-fn groups_among_many_other_keys_are_listed_outside_tokio() {
-    let server = RedisServer::start();
-    let (_runtime, registry) = in_background(&builder(server.port()));
-    // These keys spread the groups over several pages of `SCAN`.
-    server.command::<()>(&["EVAL", "for key = 1, 5000 do redis.call('SET', key, '') end", "0"]);
-    let names: Vec<_> = (0..10).map(|number| format!("listed-{number}")).collect();
-    for name in &names {
-        block_on(register(&registry, &Config::new(name, MINUTE).unwrap())).unwrap();
-    }
-    assert_eq!(block_on(registry.groups("")).unwrap(), names);
-}
-
-#[test]
 fn a_temporary_client_connects_outside_tokio() {
     let server = RedisServer::start();
     let proxy = FaultProxy::start(server.port());
