@@ -7,6 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use n_and_i::{Config, Peers};
+use n_and_i_test_support::Sharing;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
@@ -138,7 +139,12 @@ impl Executor {
     }
 
     /// Starts a worker through the `discover` function of this runtime's adapter.
-    pub(crate) fn discover<S>(&self, registry: AnyRegistry, config: Config<S>) -> Peers<S> {
+    pub(crate) fn discover<S: Sharing>(
+        &self,
+        registry: AnyRegistry,
+        config: Config<S>,
+    ) -> Peers<S> {
+        let registry = S::registry(registry);
         match (self.runtime, &self.tokio) {
             (_, Some((tokio, _))) => {
                 let _entered = tokio.enter();

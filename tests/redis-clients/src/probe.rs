@@ -6,7 +6,7 @@ use std::future::pending;
 use std::time::{Duration, UNIX_EPOCH};
 
 use n_and_i::partitions::{self, Says};
-use n_and_i::{Config, Group, RegistrationError, Registry, Request};
+use n_and_i::{Config, Group, LeaseStore, PairStore, RegistrationError, Request};
 use n_and_i::{ServerTime, Stamp, WorkerId};
 use n_and_i_core::Failure;
 use n_and_i_test_support::eventually;
@@ -156,7 +156,7 @@ impl Caller {
         let answered = async move {
             let result = if group.partitions().is_some() {
                 let request = partitions::Request::new(worker, Says::Stays);
-                registry.lease(&group, request).await.map(drop)
+                registry.execute(&group, request).await.map(drop)
             } else {
                 let request = Request::new(&group, Stamp::from_u128(1), not_after);
                 registry.register(request.with_worker(worker)).await.map(drop)

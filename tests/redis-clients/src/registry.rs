@@ -1,4 +1,4 @@
-//! A type-erased `Registry`, so that one test function serves all clients.
+//! A type-erased store, so that one test function serves all clients.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -6,8 +6,8 @@ use std::sync::Arc;
 use fred::clients::{Client, Pool};
 use fred::interfaces::ClientLike;
 use n_and_i::{
-    Group, HandOff, HandOffReply, Left, Registered, RegistrationError, Registry, Request, WorkerId,
-    partitions,
+    Group, HandOff, HandOffReply, LeaseStore, Left, PairStore, Registered, RegistrationError,
+    Request, WorkerId, partitions,
 };
 
 /// The result of a registration.
@@ -25,14 +25,17 @@ pub(crate) struct AnyRegistry {
 
 trait Erased: Send + Sync {
     fn register<'a>(&'a self, request: Request<'a>) -> Boxed<'a, Outcome>;
-    fn kind(&self) -> &'static str;
     fn recognizes_repeats(&self) -> bool;
-    fn keeps_leases(&self) -> bool;
-    fn lease<'a>(
+    fn execute<'a>(
         &'a self,
         group: &'a Group,
         request: partitions::Request,
     ) -> Boxed<'a, Result<partitions::Answer, RegistrationError>>;
+    fn execute_view<'a>(
+        &'a self,
+        group: &'a Group,
+        request: partitions::ViewRequest,
+    ) -> Boxed<'a, Result<partitions::ViewReply, RegistrationError>>;
     fn hand_off<'a>(
         &'a self,
         group: &'a Group,
@@ -42,29 +45,29 @@ trait Erased: Send + Sync {
     fn release<'a>(&'a self, group: &'a Group, worker: WorkerId, left: Left) -> Boxed<'a, ()>;
 }
 
-impl<R: Registry> Erased for R {
+impl<R: PairStore + LeaseStore> Erased for R {
     fn register<'a>(&'a self, request: Request<'a>) -> Boxed<'a, Outcome> {
-        Box::pin(Registry::register(self, request))
-    }
-
-    fn kind(&self) -> &'static str {
-        Registry::kind(self)
+        Box::pin(PairStore::register(self, request))
     }
 
     fn recognizes_repeats(&self) -> bool {
-        Registry::recognizes_repeats(self)
+        PairStore::recognizes_repeats(self)
     }
 
-    fn keeps_leases(&self) -> bool {
-        Registry::keeps_leases(self)
-    }
-
-    fn lease<'a>(
+    fn execute<'a>(
         &'a self,
         group: &'a Group,
         request: partitions::Request,
     ) -> Boxed<'a, Result<partitions::Answer, RegistrationError>> {
-        Box::pin(Registry::lease(self, group, request))
+        Box::pin(LeaseStore::execute(self, group, request))
+    }
+
+    fn execute_view<'a>(
+        &'a self,
+        group: &'a Group,
+        request: partitions::ViewRequest,
+    ) -> Boxed<'a, Result<partitions::ViewReply, RegistrationError>> {
+        Box::pin(LeaseStore::execute_view(self, group, request))
     }
 
     fn hand_off<'a>(
@@ -73,17 +76,17 @@ impl<R: Registry> Erased for R {
         worker: WorkerId,
         message: HandOff,
     ) -> Boxed<'a, Result<HandOffReply, RegistrationError>> {
-        Box::pin(Registry::hand_off(self, group, worker, message))
+        Box::pin(PairStore::hand_off(self, group, worker, message))
     }
 
     fn release<'a>(&'a self, group: &'a Group, worker: WorkerId, left: Left) -> Boxed<'a, ()> {
-        Box::pin(Registry::release(self, group, worker, left))
+        Box::pin(PairStore::release(self, group, worker, left))
     }
 }
 
 impl AnyRegistry {
     /// Erases the type of `registry`.
-    pub(crate) fn new<R: Registry>(registry: R) -> Self {
+    pub(crate) fn new<R: PairStore + LeaseStore>(registry: R) -> Self {
         Self { inner: Arc::new(registry), pool: Vec::new() }
     }
 
@@ -97,29 +100,15 @@ impl AnyRegistry {
     }
 }
 
-impl Registry for AnyRegistry {
+impl PairStore for AnyRegistry {
+    const KIND: &'static str = "any";
+
     async fn register(&self, request: Request<'_>) -> Outcome {
         self.inner.register(request).await
     }
 
-    fn kind(&self) -> &'static str {
-        self.inner.kind()
-    }
-
     fn recognizes_repeats(&self) -> bool {
         self.inner.recognizes_repeats()
-    }
-
-    fn keeps_leases(&self) -> bool {
-        self.inner.keeps_leases()
-    }
-
-    async fn lease(
-        &self,
-        group: &Group,
-        request: partitions::Request,
-    ) -> Result<partitions::Answer, RegistrationError> {
-        self.inner.lease(group, request).await
     }
 
     async fn hand_off(
@@ -133,5 +122,25 @@ impl Registry for AnyRegistry {
 
     async fn release(&self, group: &Group, worker: WorkerId, left: Left) {
         self.inner.release(group, worker, left).await;
+    }
+}
+
+impl LeaseStore for AnyRegistry {
+    const KIND: &'static str = "any";
+
+    async fn execute(
+        &self,
+        group: &Group,
+        request: partitions::Request,
+    ) -> Result<partitions::Answer, RegistrationError> {
+        self.inner.execute(group, request).await
+    }
+
+    async fn execute_view(
+        &self,
+        group: &Group,
+        request: partitions::ViewRequest,
+    ) -> Result<partitions::ViewReply, RegistrationError> {
+        self.inner.execute_view(group, request).await
     }
 }

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use fred::prelude::{ClientLike, ReconnectPolicy};
-use n_and_i::{Config, IdempotencyKey, Peers, RegistrationError, Registry, Request, Stamp};
+use n_and_i::{Config, IdempotencyKey, PairStore, Peers, RegistrationError, Request, Stamp};
 use n_and_i_fred::FredRegistry;
 use n_and_i_test_support::{FaultProxy, Members, RedisServer, Sharing, eventually, quick_pairs};
 use smol::block_on;

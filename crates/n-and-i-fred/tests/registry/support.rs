@@ -6,7 +6,7 @@ use std::time::Duration;
 use fred::clients::Client;
 use fred::prelude::{Builder, ClientLike, ReconnectPolicy};
 use fred::types::config::Config as FredConfig;
-use n_and_i::{Config, Registered, RegistrationError, Registry, Request, ServerTime, Stamp};
+use n_and_i::{Config, PairStore, Registered, RegistrationError, Request, ServerTime, Stamp};
 use n_and_i_fred::FredRegistry;
 use n_and_i_test_support::{RedisServer, eventually_async};
 
