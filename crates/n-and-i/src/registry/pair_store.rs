@@ -57,7 +57,8 @@ use crate::config::Group;
 /// ```
 ///
 /// A [move](crate::Registry::moved_from) needs a `LeaseStore` on both sides, also with pairs. So a
-/// wrapper around Redis should forward that trait too.
+/// wrapper around Redis should forward that trait too. A store of your own that implements both
+/// must [let the two modes exclude each other](crate::LeaseStore#a-store-that-serves-both-modes).
 ///
 /// # The contract
 ///

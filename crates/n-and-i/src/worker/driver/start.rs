@@ -14,6 +14,8 @@ use crate::worker::Peers;
 
 /// The supertrait of [`Registry`](super::Registry). Other crates cannot name it, which seals that
 /// trait.
+///
+/// No function takes `self`, because it could then be called as a method of any `impl Registry`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a store, so it cannot be a `Registry`",
     note = "instead of `Registry`, implement `PairStore` for pairs, or `LeaseStore` for partitions"
@@ -21,7 +23,7 @@ use crate::worker::Peers;
 pub trait Start<S>: Sized + Send + Sync + 'static {
     /// Creates a worker, and returns its stream of changes and its driver.
     fn start<T: Runtime>(
-        self,
+        this: Self,
         runtime: Arc<T>,
         config: Config<S>,
     ) -> (Peers<S>, impl Future<Output = ()> + Send + 'static);
@@ -39,7 +41,7 @@ pub trait Start<S>: Sized + Send + Sync + 'static {
         Self: LeaseStore;
 
     /// Returns the registry as a gateway reads it.
-    fn into_reader<T: Runtime>(self, runtime: &Arc<T>) -> Reader;
+    fn reader<T: Runtime>(this: Self, runtime: &Arc<T>) -> Reader;
 }
 
 /// A gateway's registry. This wrapper keeps `AnyRegistry` out of the interface of [`Start`].
@@ -48,11 +50,11 @@ pub struct Reader(pub(crate) Box<dyn AnyRegistry>);
 
 impl<R: PairStore> Start<Pairs> for R {
     fn start<T: Runtime>(
-        self,
+        this: Self,
         runtime: Arc<T>,
         config: Config,
     ) -> (Peers, impl Future<Output = ()> + Send + 'static) {
-        let (peers, parts) = Parts::new(self, runtime, &config);
+        let (peers, parts) = Parts::new(this, runtime, &config);
         (peers, pairs::drive(parts, &config.profile))
     }
 
@@ -64,21 +66,21 @@ impl<R: PairStore> Start<Pairs> for R {
     where
         Self: LeaseStore,
     {
-        Guarded::new(moved, Time::of(&runtime)).start(runtime, config)
+        Start::<Pairs>::start(Guarded::new(moved, Time::of(&runtime)), runtime, config)
     }
 
-    fn into_reader<T: Runtime>(self, _: &Arc<T>) -> Reader {
+    fn reader<T: Runtime>(_: Self, _: &Arc<T>) -> Reader {
         unreachable!("`gateway` accepts only a registry for partitions")
     }
 }
 
 impl<R: LeaseStore> Start<Partitions> for R {
     fn start<T: Runtime>(
-        self,
+        this: Self,
         runtime: Arc<T>,
         config: Config<Partitions>,
     ) -> (Peers<Partitions>, impl Future<Output = ()> + Send + 'static) {
-        let (peers, parts) = Parts::new(self, runtime, &config);
+        let (peers, parts) = Parts::new(this, runtime, &config);
         (peers, partitions::drive(parts, config))
     }
 
@@ -92,18 +94,18 @@ impl<R: LeaseStore> Start<Partitions> for R {
         (peers, partitions::drive(parts, config))
     }
 
-    fn into_reader<T: Runtime>(self, _: &Arc<T>) -> Reader {
-        Reader(Box::new(self))
+    fn reader<T: Runtime>(this: Self, _: &Arc<T>) -> Reader {
+        Reader(Box::new(this))
     }
 }
 
 impl<R: Start<S> + LeaseStore, O: LeaseStore, S: 'static> Start<S> for Moved<R, O, S> {
     fn start<T: Runtime>(
-        self,
+        this: Self,
         runtime: Arc<T>,
         config: Config<S>,
     ) -> (Peers<S>, impl Future<Output = ()> + Send + 'static) {
-        R::start_moved(self, runtime, config)
+        R::start_moved(this, runtime, config)
     }
 
     fn start_moved<Older: LeaseStore, T: Runtime>(
@@ -118,7 +120,7 @@ impl<R: Start<S> + LeaseStore, O: LeaseStore, S: 'static> Start<S> for Moved<R, 
         never()
     }
 
-    fn into_reader<T: Runtime>(self, runtime: &Arc<T>) -> Reader {
-        Reader(Box::new(Guarded::new(self, Time::of(runtime))))
+    fn reader<T: Runtime>(this: Self, runtime: &Arc<T>) -> Reader {
+        Reader(Box::new(Guarded::new(this, Time::of(runtime))))
     }
 }
