@@ -5,8 +5,8 @@
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use n_and_i_core::placement::planner::{Partition, Worker, plan};
-use n_and_i_core::placement::{Load, MAX_PARTITIONS, MAX_WORKERS};
+use n_and_i_core::partitions::placement::planner::{Partition, Worker, plan};
+use n_and_i_core::partitions::placement::{Load, MAX_PARTITIONS, MAX_WORKERS};
 
 /// Changes a partition of a group with skewed load, given its index and the number of workers.
 type Case = fn(&mut Partition, usize, usize);

@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use n_and_i::partitions::{Note, Phase, View, ViewReply, ViewRequest, WorkerView};
-use n_and_i::placement::Summary;
 use n_and_i::{Config, Handle, Owner, Partition, Partitions, Registry, WorkerId, boot_time};
+use n_and_i_core::partitions::placement::Summary;
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{FaultProxy, Ledger, Process, RedisServer, Tenure, eventually, example};
 use rustix::process::Signal;

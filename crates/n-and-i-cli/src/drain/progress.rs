@@ -5,8 +5,8 @@
 //! command is sent again.
 
 use n_and_i::partitions::{Command, PartitionSet, Phase, View, ViewRequest, WorkerView};
-use n_and_i::placement::Summary;
 use n_and_i::{ServerTime, WorkerId};
+use n_and_i_core::partitions::placement::Summary;
 
 /// What the operator asks for.
 #[derive(Clone, Copy, PartialEq, Debug)]

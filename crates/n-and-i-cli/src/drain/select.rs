@@ -1,7 +1,7 @@
 //! Finds the worker that an operator means.
 
 use n_and_i::partitions::{View, WorkerView};
-use n_and_i::placement::Note;
+use n_and_i_core::partitions::placement::Note;
 
 use crate::escape;
 

@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use n_and_i::Instant;
-use n_and_i::placement::{Failing, Streak};
+use n_and_i_core::partitions::placement::{Failing, Streak};
 
 /// With load balancing, how long a failing worker must be idle before it counts as recovered.
 ///

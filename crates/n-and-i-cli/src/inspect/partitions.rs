@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use n_and_i::Terms;
 use n_and_i::partitions::{self, PartitionSet, Phase, View, WorkerView};
-use n_and_i::placement::{Note, Summary};
+use n_and_i_core::partitions::placement::{Note, Summary};
 
 use self::symptoms::Symptom;
 use crate::inspect::group::RECENT;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use n_and_i::{Config, ConfigError};
-use n_and_i_core::placement::planner::{self, Partition, Worker};
+use n_and_i_core::partitions::placement::planner::{self, Partition, Worker};
 
 use crate::replay::trace::Trace;
 use crate::simulate::to_f64;

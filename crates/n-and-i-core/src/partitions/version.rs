@@ -14,17 +14,6 @@ use super::checksum::Checksum;
 pub struct ViewVersion(Checksum);
 
 impl ViewVersion {
-    /// Returns the version that the PostgreSQL adapter puts into renewals if the database's schema
-    /// is too old to offer views, load balancing or operators' commands.
-    ///
-    /// No real view has this version, so a worker that needs a view keeps requesting one. Those
-    /// requests fail, which makes the problem visible to the operator. They succeed as soon as the
-    /// schema is upgraded.
-    #[doc(hidden)]
-    pub fn outdated_schema() -> Self {
-        Self::of("outdated schema")
-    }
-
     /// Computes a version by hashing `state`, a text in which the registry describes its current
     /// state.
     pub fn of(state: impl fmt::Display) -> Self {

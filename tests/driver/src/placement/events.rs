@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use n_and_i::LeaseStore;
 use n_and_i::partitions::{PartitionSet, Proposal, ViewRequest};
-use n_and_i::placement::Summary;
+use n_and_i_core::partitions::placement::Summary;
 use n_and_i_test_support::Log;
 use n_and_i_test_support::paused::{join, partitions, pass};
 use n_and_i_tokio::routing::Owner;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use n_and_i::partitions::{Machine, Output, Request, Terms};
 use n_and_i::scripts::{self, Call};
 use n_and_i::{Instant, LeaseStore, PairStore, RegistrationError, Stamp, WorkerId};
+use n_and_i_core::partitions::{Machine, Output, Request, Terms};
 use n_and_i_test_support::Server;
 use n_and_i_test_support::paused::{pairs, partitions};
 use n_and_i_tokio::{Config, MemoryRegistry};

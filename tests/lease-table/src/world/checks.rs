@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use n_and_i_core::partitions::PartitionSet;
+use n_and_i_core::partitions::placement::{ByCount, Summary};
 use n_and_i_core::partitions::worker::Owner;
-use n_and_i_core::placement::{ByCount, Summary};
 
 use super::process::Process;
 use super::{Event, LENGTH, Store, World};

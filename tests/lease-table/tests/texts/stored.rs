@@ -9,10 +9,10 @@ mod format_6;
 
 use std::time::Duration;
 
+use n_and_i_core::partitions::placement::{Diagnostic, Placer};
 use n_and_i_core::partitions::{
     Answer, Notes, Renewed, Request, Says, Table, View, ViewReply, ViewRequest,
 };
-use n_and_i_core::placement::{Diagnostic, Placer};
 use n_and_i_core::{Instant, ServerTime};
 
 /// A store that has opened a sample. Its clock stands still, so no lease, trial or probation ends.

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use n_and_i::partitions::{ViewReply, ViewRequest};
-use n_and_i::placement::Summary;
 use n_and_i::{Config, Handle, LeaseStore, Partition, Partitions};
+use n_and_i_core::partitions::placement::Summary;
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::RedisServer;
 use tokio::time::{interval, sleep};

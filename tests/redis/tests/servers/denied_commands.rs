@@ -67,7 +67,8 @@ fn with_pairs(group: Group, mut id: WorkerId, start: Instant) -> Worker {
 }
 
 fn with_partitions(group: Group, id: WorkerId, start: Instant) -> Worker {
-    let mut machine = partitions::Machine::new(id, group.terms().into(), start, INTERVAL, INTERVAL);
+    let mut machine =
+        n_and_i_core::partitions::Machine::new(id, group.terms().into(), start, INTERVAL, INTERVAL);
     Box::new(move |now, leaves, eval| {
         machine.handle_timeout(now);
         machine.handle_finished(now);
@@ -75,7 +76,7 @@ fn with_partitions(group: Group, id: WorkerId, start: Instant) -> Worker {
             machine.handle_leave(now);
         }
         while let Some(output) = machine.poll_output() {
-            let partitions::Output::Ask(request) = output else { continue };
+            let n_and_i_core::partitions::Output::Ask(request) = output else { continue };
             match eval(Call::lease(&group, &request)).and_then(|text| scripts::parse_lease(&text)) {
                 Ok(answer) => machine.handle_answer(now, request.number, answer),
                 Err(_) => machine.handle_failure(now, request.number, true),

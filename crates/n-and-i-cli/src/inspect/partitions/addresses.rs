@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use n_and_i::partitions::Phase;
-use n_and_i::placement::{SharedAddress, UnreachableAddress, is_wildcard_address};
+use n_and_i_core::partitions::placement::{SharedAddress, UnreachableAddress, is_wildcard_address};
 
 use super::{Leases, address, granted_millis, name};
 use crate::inspect::finding::Finding;

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use n_and_i::partitions::{Answer, Note, Request, Says, ViewReply, ViewRequest};
 use n_and_i::scripts::{Call, Echo, parse_lease};
-use n_and_i::{Config, Group, Partitions, Registry, WorkerId, placement};
+use n_and_i::{Config, Group, Partitions, Registry, WorkerId};
+use n_and_i_core::partitions::placement;
 use n_and_i_postgres::PostgresRegistry;
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::RedisServer;

@@ -6,8 +6,8 @@
 
 use std::num::NonZeroU32;
 
+use n_and_i_core::partitions::placement::{Cause, Note, Placer, Summary};
 use n_and_i_core::partitions::{PartitionSet, Phase, Terms};
-use n_and_i_core::placement::{Cause, Note, Placer, Summary};
 use n_and_i_core::{ServerTime, WorkerId};
 
 use super::Store;

@@ -6,8 +6,8 @@
 use std::num::NonZeroU32;
 
 use n_and_i_core::WorkerId;
+use n_and_i_core::partitions::placement::{Cause, Placer, Summary};
 use n_and_i_core::partitions::{Terms, View};
-use n_and_i_core::placement::{Cause, Placer, Summary};
 
 use super::Store;
 

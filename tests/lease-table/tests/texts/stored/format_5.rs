@@ -1,7 +1,7 @@
 //! The field `unreachable` of notes.
 
 use n_and_i_core::WorkerId;
-use n_and_i_core::placement::Note;
+use n_and_i_core::partitions::placement::Note;
 
 /// The note of a replica whose peer had published an address at which nothing listened.
 const NOTE: &str = include_str!("../../../../stored/format-5/unreachable-note.txt");

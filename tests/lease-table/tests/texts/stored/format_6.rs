@@ -6,7 +6,7 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use n_and_i_core::placement::Placer;
+use n_and_i_core::partitions::placement::Placer;
 use n_and_i_core::{Instant, WorkerId};
 
 use super::Store;
