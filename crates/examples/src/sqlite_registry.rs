@@ -90,8 +90,8 @@ impl LeaseStore for SqliteRegistry {
         .await
     }
 
-    // The remaining methods are optional, and so is the table `notes`, in which workers publish
-    // their addresses. They are needed for looking up owners.
+    // Workers publish their addresses and loads in the table `notes`. A store that needs neither
+    // lookups, drains nor load balancing can do without it, and return `NoView` here.
     async fn execute_view(
         &self,
         group: &Group,

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use n_and_i::partitions::{Note, Phase, View, ViewReply, ViewRequest, WorkerView};
-use n_and_i::{Config, Handle, Owner, Partition, Partitions, Registry, WorkerId, boot_time};
+use n_and_i::{Config, Handle, LeaseStore, Owner, Partition, Partitions, WorkerId, boot_time};
 use n_and_i_core::partitions::placement::Summary;
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{FaultProxy, Ledger, Process, RedisServer, Tenure, eventually, example};
@@ -253,7 +253,7 @@ impl MixedGroup {
     }
 
     fn send(&self, request: ViewRequest) -> Option<ViewReply> {
-        self.runtime.block_on(self.operator.view(self.config.group(), request)).ok()
+        self.runtime.block_on(self.operator.execute_view(self.config.group(), request)).ok()
     }
 
     fn view(&self) -> Option<View> {

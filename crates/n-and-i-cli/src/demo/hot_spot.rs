@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use n_and_i::{Config, Partition, Partitions, Registry};
+use n_and_i::{Config, LeaseStore, Partition, Partitions};
 use n_and_i_tokio::Tokio;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -44,7 +44,10 @@ struct Shard {
 }
 
 /// Runs the demo. Exits with 1 if a partition had two owners.
-pub(super) async fn play<R: Registry>(name: &str, connect: impl Fn() -> R) -> io::Result<ExitCode> {
+pub(super) async fn play<R: LeaseStore>(
+    name: &str,
+    connect: impl Fn() -> R,
+) -> io::Result<ExitCode> {
     let config =
         Config::new(name, INTERVAL).and_then(|config| config.with_partitions(PARTITIONS.into()));
     let config = config.map_err(io::Error::other)?.with_load_balancing();
@@ -104,7 +107,7 @@ async fn show_until_even(traffic: &Mutex<Traffic>, start: Instant) -> io::Result
 /// Runs one worker, which reports the requests that it serves.
 async fn serve(
     worker: char,
-    registry: impl Registry,
+    registry: impl LeaseStore,
     config: Config<Partitions>,
     traffic: Arc<Mutex<Traffic>>,
 ) {

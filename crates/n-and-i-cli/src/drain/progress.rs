@@ -219,7 +219,7 @@ fn is_active_after(view: &View, micros: u64, intervals: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use n_and_i::partitions::ViewReply;
-    use n_and_i::{Config, Partitions, Registry};
+    use n_and_i::{Config, LeaseStore, Partitions};
     use n_and_i_test_support::Server;
     use n_and_i_test_support::paused::{join, partitions, pass};
 
@@ -233,7 +233,7 @@ mod tests {
             tokio::spawn(async move { while peers.next().await.is_some() {} });
         }
         pass(60.0).await;
-        match registry.view(config.group(), ViewRequest::Read).await {
+        match registry.execute_view(config.group(), ViewRequest::Read).await {
             Ok(ViewReply::View(view)) => *view,
             other => panic!("{other:?}"),
         }

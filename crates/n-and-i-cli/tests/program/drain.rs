@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use n_and_i::partitions::{Says, ViewReply, ViewRequest};
-use n_and_i::{Config, Registry};
+use n_and_i::{Config, LeaseStore};
 use n_and_i_test_support::{RedisServer, eventually};
 
 use crate::child::Program;
@@ -157,7 +157,8 @@ fn after_data_loss_a_drain_is_sent_again() {
     let wait_for_command = || {
         eventually("the command is stored", || {
             assert_eq!(drain.stderr().pop(), None);
-            let reply = database.runtime.block_on(registry.view(config.group(), ViewRequest::Read));
+            let reply =
+                database.runtime.block_on(registry.execute_view(config.group(), ViewRequest::Read));
             matches!(reply, Ok(ViewReply::View(view)) if view.command_stamp > 0).then_some(())
         });
     };

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use n_and_i::Config;
+use n_and_i_test_support::Sharing;
 use n_and_i_test_support::paused::{pairs, partitions, pass};
 
 use super::observer::Observer;
@@ -52,7 +53,7 @@ struct Deployment<S> {
     started: usize,
 }
 
-impl<S: 'static> Deployment<S> {
+impl<S: Sharing> Deployment<S> {
     async fn run(&mut self, pause_seconds: f64) {
         for steps in [vec![Start(REPLICAS)]].into_iter().chain(styles()) {
             println!("{steps:?}");
@@ -107,7 +108,7 @@ async fn inspect_repeatedly(store: &Store) {
 }
 
 /// Deploys in one style after the other, with a pause after each. Returns the deserted store.
-async fn deploy<S: 'static>(
+async fn deploy<S: Sharing>(
     config: fn(&str) -> Config<S>,
     job: Duration,
     pause_seconds: f64,

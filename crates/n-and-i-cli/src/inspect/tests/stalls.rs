@@ -2,7 +2,7 @@
 
 use n_and_i::partitions::{Phase, Request, Says, View, ViewReply};
 use n_and_i::wire::Recheck;
-use n_and_i::{Config, Partitions, Registry as _, ServerTime};
+use n_and_i::{Config, LeaseStore as _, Partitions, ServerTime};
 use n_and_i_test_support::paused::{partitions, pass};
 
 use super::observer::Observer;
@@ -64,7 +64,7 @@ async fn requests_that_renew_no_lease_do_not_make_crashed_workers_look_alive() {
     workers.iter().for_each(Worker::crash);
     for _ in 0..15 {
         pass(3.0).await;
-        store.server.registry().lease(config.group(), probe.clone()).await.unwrap();
+        store.server.registry().execute(config.group(), probe.clone()).await.unwrap();
     }
     assert!(Recheck::is_silent(&ViewReply::View(store.view().await.unwrap().into())));
     for report in store.reports().await {

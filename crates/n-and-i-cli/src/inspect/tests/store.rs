@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use n_and_i::partitions::{self, Answer, View, ViewReply, ViewRequest};
 use n_and_i::{
-    Config, Group, HandOff, HandOffReply, Handle, Instant, Left, Peers, Registered,
-    RegistrationError, Registry, Request, Runtime, WorkerId,
+    Config, Group, HandOff, HandOffReply, Handle, Instant, LeaseStore, Left, PairStore, Peers,
+    Registered, RegistrationError, Request, Runtime, WorkerId,
 };
-use n_and_i_test_support::{Link, Server, paused};
+use n_and_i_test_support::{Link, Server, Sharing, paused};
 use n_and_i_tokio::Tokio;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -53,7 +53,7 @@ impl Store {
 
     pub(super) async fn view(&self) -> Option<View> {
         let config = paused::partitions(1);
-        let reply = self.server.registry().view(config.group(), ViewRequest::Read).await;
+        let reply = self.server.registry().execute_view(config.group(), ViewRequest::Read).await;
         let ViewReply::View(mut view) = reply.unwrap() else { return None };
         for worker in &mut view.workers {
             worker.name = self.records().names.get(&worker.id).cloned();
@@ -62,25 +62,25 @@ impl Store {
     }
 
     /// Starts the driver of a worker with this name. Also returns the worker's link.
-    pub(super) fn join<S: 'static>(&self, name: &str, config: Config<S>) -> (Peers<S>, Link) {
+    pub(super) fn join<S: Sharing>(&self, name: &str, config: Config<S>) -> (Peers<S>, Link) {
         let link = self.server.link().with_views();
         link.enable_hand_offs();
         let id = self.records().add(name);
         let connection = Connection { store: self.clone(), link: link.clone() };
         let runtime = FixedId { clock: Tokio::with_tokio_clock(), id };
-        let (peers, driver) = n_and_i::discover(connection, runtime, config);
+        let (peers, driver) = n_and_i::discover(S::registry(connection), runtime, config);
         tokio::spawn(driver);
         (peers, link)
     }
 
     /// Starts a worker that records no load.
-    pub(super) fn start<S: 'static>(&self, name: &str, config: Config<S>) -> Worker {
+    pub(super) fn start<S: Sharing>(&self, name: &str, config: Config<S>) -> Worker {
         self.start_jobs(name, config, Duration::from_hours(24), |_| 0.0)
     }
 
     /// Starts a worker that runs jobs of this length, and records each partition's `load` whenever
     /// one ends.
-    pub(super) fn start_jobs<S: 'static>(
+    pub(super) fn start_jobs<S: Sharing>(
         &self,
         name: &str,
         config: Config<S>,
@@ -159,14 +159,8 @@ struct Connection {
     link: Link,
 }
 
-impl Registry for Connection {
-    fn kind(&self) -> &'static str {
-        self.link.kind()
-    }
-
-    fn keeps_leases(&self) -> bool {
-        true
-    }
+impl PairStore for Connection {
+    const KIND: &'static str = <Link as PairStore>::KIND;
 
     async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
         let registered = self.link.register(request).await?;
@@ -174,25 +168,8 @@ impl Registry for Connection {
         Ok(registered)
     }
 
-    async fn lease(
-        &self,
-        group: &Group,
-        request: partitions::Request,
-    ) -> Result<Answer, RegistrationError> {
-        let worker = request.worker;
-        let answer = self.link.lease(group, request).await?;
-        if let Answer::Renewed(renewed) = &answer {
-            self.store.records().numbers.insert(worker, renewed.number);
-        }
-        Ok(answer)
-    }
-
-    async fn view(
-        &self,
-        group: &Group,
-        request: ViewRequest,
-    ) -> Result<ViewReply, RegistrationError> {
-        self.link.view(group, request).await
+    fn recognizes_repeats(&self) -> bool {
+        self.link.recognizes_repeats()
     }
 
     async fn hand_off(
@@ -206,5 +183,30 @@ impl Registry for Connection {
 
     async fn release(&self, group: &Group, worker: WorkerId, left: Left) {
         self.link.release(group, worker, left).await;
+    }
+}
+
+impl LeaseStore for Connection {
+    const KIND: &'static str = <Link as LeaseStore>::KIND;
+
+    async fn execute(
+        &self,
+        group: &Group,
+        request: partitions::Request,
+    ) -> Result<Answer, RegistrationError> {
+        let worker = request.worker;
+        let answer = self.link.execute(group, request).await?;
+        if let Answer::Renewed(renewed) = &answer {
+            self.store.records().numbers.insert(worker, renewed.number);
+        }
+        Ok(answer)
+    }
+
+    async fn execute_view(
+        &self,
+        group: &Group,
+        request: ViewRequest,
+    ) -> Result<ViewReply, RegistrationError> {
+        self.link.execute_view(group, request).await
     }
 }

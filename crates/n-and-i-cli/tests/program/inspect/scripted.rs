@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use n_and_i::partitions::{Answer, Note, Request, Says, ViewReply, ViewRequest};
 use n_and_i::scripts::{Call, Echo, parse_lease};
-use n_and_i::{Config, Group, Partitions, Registry, WorkerId};
+use n_and_i::{Config, Group, LeaseStore, Partitions, WorkerId};
 use n_and_i_core::partitions::placement;
 use n_and_i_postgres::PostgresRegistry;
 use n_and_i_redis::RedisRegistry;
@@ -55,7 +55,7 @@ impl Store {
         match self {
             Self::Redis(server) => parse_lease(&run(server, &Call::lease(group, request))).unwrap(),
             Self::Postgres(database, registry) => {
-                database.runtime.block_on(registry.lease(group, request.clone())).unwrap()
+                database.runtime.block_on(registry.execute(group, request.clone())).unwrap()
             }
         }
     }
@@ -121,10 +121,10 @@ impl<'a> Worker<'a> {
             Store::Redis(server) => {
                 let registry =
                     RedisRegistry::from_client(redis::Client::open(server.url()).unwrap());
-                Runtime::new().unwrap().block_on(registry.view(group, request))
+                Runtime::new().unwrap().block_on(registry.execute_view(group, request))
             }
             Store::Postgres(database, registry) => {
-                database.runtime.block_on(registry.view(group, request))
+                database.runtime.block_on(registry.execute_view(group, request))
             }
         };
         assert_eq!(reply.unwrap(), ViewReply::Published { note: 1 });
