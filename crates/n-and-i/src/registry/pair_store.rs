@@ -110,7 +110,7 @@ pub trait PairStore: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Registered, RegistrationError>> + Send;
 
     /// Returns whether [`register`](PairStore::register) is idempotent, which means that it counts
-    /// each [`IdempotencyKey`] only once per interval.
+    /// each [`IdempotencyKey`](crate::IdempotencyKey) only once per interval.
     ///
     /// If this returns `true`, a worker with pairs retries at once after a broken connection. If it
     /// returns `false`, a retry could count the worker twice, so the worker waits for the next
