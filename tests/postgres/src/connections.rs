@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use n_and_i::partitions::{Answer, Request, Says, ViewRequest};
-use n_and_i::{Config, RegistrationError, Registry as _, WorkerId};
+use n_and_i::{Config, LeaseStore as _, RegistrationError, WorkerId};
 use n_and_i_postgres::PostgresRegistry;
 use n_and_i_test_support::{Event, FailsAt, FaultProxy, Log, eventually_async, failing_pooler};
 use sqlx::PgPool;
@@ -71,10 +71,15 @@ impl Client {
         client
     }
 
+    /// Sends a cheap request on the connection for views.
+    async fn read_version(&self) -> Result<(), RegistrationError> {
+        self.registry.execute_view(&group("", "own"), ViewRequest::Version).await.map(drop)
+    }
+
     async fn renew(&mut self) -> Result<(), RegistrationError> {
         let config = Config::new("own", self.interval).unwrap().with_partitions(5).unwrap();
         self.request.number += 1;
-        match self.registry.lease(config.group(), self.request.clone()).await? {
+        match self.registry.execute(config.group(), self.request.clone()).await? {
             Answer::NewEra { era, .. } => self.request.era = Some(era),
             Answer::Renewed(renewed) => self.request.revision = renewed.revision,
             _ => {}
@@ -86,7 +91,7 @@ impl Client {
     async fn renew_on_two_connections(&mut self) {
         let (registry, other) = (self.registry.clone(), group("", "other"));
         let (joined, renewed) =
-            tokio::join!(registry.lease(&other, self.request.clone()), self.renew());
+            tokio::join!(registry.execute(&other, self.request.clone()), self.renew());
         joined.and(renewed).unwrap();
     }
 }
@@ -176,15 +181,13 @@ async fn one_new_connection_replaces_one_that_has_reached_the_max_lifetime_of_th
         Box::pin(async { Ok(()) })
     });
     let mut client = Client::connect(&options.connect_lazy(&database.url()).unwrap()).await;
-    let registry = client.registry.clone();
-    registry.groups("").await.unwrap();
-    for request in ["renewal", "view", "list"] {
+    client.read_version().await.unwrap();
+    for request in ["renewal", "view"] {
         logins.store(0, SeqCst);
         sleep(lifetime).await;
         match request {
             "renewal" => client.renew().await.unwrap(),
-            "view" => drop(registry.view(&group("", "own"), ViewRequest::Version).await.unwrap()),
-            _ => drop(registry.groups("").await.unwrap()),
+            _ => client.read_version().await.unwrap(),
         }
         assert_eq!(logins.load(SeqCst), 1, "{request}");
     }
@@ -198,7 +201,7 @@ async fn spare_and_view_connections_are_closed_after_a_minute_without_use() {
     let mut client = Client::connect(&database.pool(2)).await;
     let started = Instant::now();
     client.renew_on_two_connections().await;
-    client.registry.groups("").await.unwrap();
+    client.read_version().await.unwrap();
     let renewals = async {
         while started.elapsed() < Duration::from_secs(90) {
             sleep(Duration::from_secs(1)).await;
@@ -321,8 +324,8 @@ async fn a_failed_request_tells_whether_it_may_have_run_and_whether_a_retry_can_
         (FailsAt::Query, "54000", "a limit other than that of the name", "NotExecuted"),
     ] {
         proxy.redirect(failing_pooler(at, code, message));
-        let listed = client.registry.groups("").await;
-        for error in [client.renew().await.unwrap_err(), listed.unwrap_err()] {
+        let read = client.read_version().await;
+        for error in [client.renew().await.unwrap_err(), read.unwrap_err()] {
             let error = format!("{error:?}");
             assert!(error.starts_with(expected) && error.contains(message), "{code}: {error}");
         }

@@ -8,7 +8,7 @@ use n_and_i_tokio::Tokio;
 use super::Database;
 
 /// The number of contract checks for partitioned groups.
-const ALL: usize = 16;
+const ALL: usize = 15;
 
 fn complete(report: &Report) {
     println!("{report}");
@@ -20,7 +20,7 @@ fn complete(report: &Report) {
 async fn the_postgres_registry_keeps_the_contract_on_tokio() {
     let database = Database::new();
     let connect = async || PostgresRegistry::connect(&database.pool(8)).await.unwrap();
-    complete(&Contract::new().check(Tokio::new(), connect).await.unwrap());
+    complete(&Contract::new().check_partitions(Tokio::new(), connect).await.unwrap());
 }
 
 #[test]
@@ -30,6 +30,6 @@ fn the_postgres_registry_keeps_the_contract_on_smol_with_a_prefix() {
         let database = Database::new();
         let connect = async || PostgresRegistry::connect(&database.pool(8)).await.unwrap();
         let contract = Contract::new().with_prefix(r#"o'clock "\:"#).unwrap();
-        complete(&contract.check(Threads, connect).await.unwrap());
+        complete(&contract.check_partitions(Threads, connect).await.unwrap());
     });
 }

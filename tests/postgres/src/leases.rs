@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures_lite::future::block_on;
-use n_and_i::{Config, Group, Registry as _, ServerTime};
+use n_and_i::{Config, Group, LeaseStore as _, ServerTime};
 use n_and_i_core::partitions::{
     Answer, Note, Notes, Phase, Request, Table, Terms, ViewReply, ViewRequest, ViewVersion,
 };
@@ -122,7 +122,8 @@ impl Both {
 
     fn compare_view(&mut self, terms: Terms, request: &ViewRequest, at: ServerTime) {
         let mut expected = self.notes.answer(self.table.as_ref(), request, at);
-        let mut found = block_on(self.registry.view(&group(terms), request.clone())).unwrap();
+        let mut found =
+            block_on(self.registry.execute_view(&group(terms), request.clone())).unwrap();
         match (&mut expected, &mut found) {
             (ViewReply::Version(rust), ViewReply::Version(sql)) => {
                 self.versions.translate(rust, *sql);
@@ -158,7 +159,7 @@ impl Store for Both {
             Table::answer_by_server_clock(&mut self.table, terms, request, at, server);
         self.notes.annotate(self.table.as_ref(), request.worker, &mut expected);
         self.set_server(at, server.unwrap());
-        let found = block_on(self.registry.lease(&group(terms), request.clone()));
+        let found = block_on(self.registry.execute(&group(terms), request.clone()));
         let found = found.unwrap_or_else(|error| panic!("{error}: {request:?} {before:#?}"));
         if let (Answer::Renewed(found), Answer::Renewed(expected)) = (&found, &mut expected) {
             self.versions.translate(expected.version.as_mut().unwrap(), found.version.unwrap());
@@ -226,7 +227,7 @@ fn a_registry_rollback_to_a_workers_outdated_partition_claim_is_detected() {
 fn view_versions_and_stamps_never_repeat_even_after_a_rollback() {
     histories::write_stamps(|both: &mut Both, request, at| {
         both.set_server(at, 1);
-        block_on(both.registry.view(&group(world::terms(12)), request.clone())).unwrap()
+        block_on(both.registry.execute_view(&group(world::terms(12)), request.clone())).unwrap()
     });
 }
 

@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hasher};
 use std::time::Duration;
 
 use n_and_i::partitions::{Answer, Request, Says, ViewRequest};
-use n_and_i::{Config, Group, RegistrationError, Registry, WorkerId};
+use n_and_i::{Config, Group, LeaseStore as _, RegistrationError, WorkerId};
 use n_and_i_postgres::PostgresRegistry;
 
 use super::{Database, ask, execute, pool};
@@ -28,11 +28,11 @@ fn incompressible(bytes: usize) -> String {
 /// Registers a worker, which writes to both tables.
 async fn join(registry: &PostgresRegistry, group: &Group) -> Result<(), RegistrationError> {
     let mut request = Request::new(WorkerId::from_u128(1), Says::Stays);
-    let Answer::NewEra { era, .. } = registry.lease(group, request.clone()).await? else {
+    let Answer::NewEra { era, .. } = registry.execute(group, request.clone()).await? else {
         panic!("a new worker learns the era first")
     };
     (request.era, request.number) = (Some(era), request.number + 1);
-    assert!(matches!(registry.lease(group, request).await?, Answer::Renewed(_)));
+    assert!(matches!(registry.execute(group, request).await?, Answer::Renewed(_)));
     Ok(())
 }
 
@@ -81,6 +81,6 @@ async fn errors_name_the_field_the_value_and_the_limit() {
             assert!(reason.to_string().contains(expected), "{reason}");
         }
     }
-    let view = registry.view(&group("a\0", "x", MINUTE_MS), ViewRequest::Read).await;
+    let view = registry.execute_view(&group("a\0", "x", MINUTE_MS), ViewRequest::Read).await;
     assert!(matches!(view, Err(RegistrationError::Configuration(_))), "{view:?}");
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use n_and_i::partitions::{Answer, PartitionSet, Renewed, Request, Says};
-use n_and_i::{Config, Group, RegistrationError, Registry as _, WorkerId};
+use n_and_i::{Config, Group, LeaseStore as _, RegistrationError, WorkerId};
 use n_and_i_postgres::PostgresRegistry;
 use sqlx::PgPool;
 
@@ -23,7 +23,7 @@ impl Owner {
     pub(crate) async fn start(pool: &PgPool) -> Self {
         let registry = PostgresRegistry::connect(pool).await.unwrap();
         let mut request = Request::new(WorkerId::from_u128(1), Says::Stays);
-        let first = registry.lease(&group("", "x"), request.clone()).await.unwrap();
+        let first = registry.execute(&group("", "x"), request.clone()).await.unwrap();
         let Answer::NewEra { era, .. } = first else { panic!("{first:?}") };
         (request.era, request.over) = (Some(era), 1);
         let mut owner = Self { registry, request };
@@ -33,7 +33,7 @@ impl Owner {
 
     pub(crate) async fn send(&mut self) -> Result<Answer, RegistrationError> {
         self.request.number += 1;
-        self.registry.lease(&group("", "x"), self.request.clone()).await
+        self.registry.execute(&group("", "x"), self.request.clone()).await
     }
 
     pub(crate) async fn renew(&mut self) -> Renewed {

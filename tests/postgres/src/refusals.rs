@@ -126,16 +126,6 @@ async fn a_schema_of_another_version_is_refused() {
 }
 
 #[tokio::test]
-async fn a_group_with_pairs_is_refused_with_the_advice_to_use_partitions() {
-    let registry = PostgresRegistry::connect(&Database::new().pool(1)).await.unwrap();
-    let config = Config::new("pairs", INTERVAL).unwrap();
-    let peers = n_and_i_tokio::discover(registry, config).unwrap();
-    let handle = peers.handle();
-    let error = eventually_async("the worker is refused", || handle.last_error()).await.to_string();
-    assert!(error.contains(".with_partitions(251)"), "{error}");
-}
-
-#[tokio::test]
 async fn concurrent_connects_to_an_empty_database_all_succeed() {
     let database = Database::new();
     let connect = |_| {

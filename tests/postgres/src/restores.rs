@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use n_and_i::partitions::{Answer, PartitionSet, Request, Says};
-use n_and_i::{Config, Registry as _, WorkerId};
+use n_and_i::{Config, LeaseStore as _, WorkerId};
 use n_and_i_postgres::PostgresRegistry;
 use n_and_i_test_support::Group;
 use sqlx::PgPool;
@@ -70,7 +70,7 @@ impl Site {
     async fn send(&self, request: &mut Request) -> Answer {
         let config = Config::new("manual", 1000 * INTERVAL).unwrap().with_partitions(12).unwrap();
         request.number += 1;
-        let answer = self.registry.lease(config.group(), request.clone()).await.unwrap();
+        let answer = self.registry.execute(config.group(), request.clone()).await.unwrap();
         match &answer {
             Answer::NewEra { era, .. } => {
                 (request.era, request.revision, request.over) = (Some(*era), 0, 0);

@@ -2,7 +2,7 @@
 //! `leases` compares their content with the reference table.
 
 use n_and_i::partitions::{Note, Proposal, Request, Says, View, ViewReply, ViewRequest};
-use n_and_i::{RegistrationError, Registry as _, WorkerId};
+use n_and_i::{LeaseStore as _, RegistrationError, WorkerId};
 use n_and_i_postgres::PostgresRegistry;
 use tokio::task::JoinSet;
 
@@ -14,7 +14,7 @@ use super::{comes_true, execute, waiting_for};
 
 impl Owner {
     pub(crate) async fn view(&self, request: ViewRequest) -> Result<ViewReply, RegistrationError> {
-        self.registry.view(&group("", "x"), request).await
+        self.registry.execute_view(&group("", "x"), request).await
     }
 
     fn publish(&self, number: u64, text: &str) -> ViewRequest {
@@ -128,7 +128,6 @@ async fn the_view_shows_the_current_owner_and_note_after_stale_rows_are_restored
     assert_eq!(after.workers.iter().filter(|worker| worker.id == owner.request.worker).count(), 1);
     after.workers.retain(|worker| !worker.partitions.is_empty());
     assert_eq!((after.version, after.workers), (before.version, before.workers));
-    assert_eq!(owner.registry.groups("").await.unwrap(), ["x"]);
 }
 
 #[tokio::test]
@@ -139,7 +138,7 @@ async fn a_reader_gets_only_the_version_if_the_changes_are_too_many_or_unknown()
     for &id in &ids {
         let mut request = Request::new(id, Says::Stays);
         request.era = owner.request.era;
-        owner.registry.lease(&group("", "x"), request).await.unwrap();
+        owner.registry.execute(&group("", "x"), request).await.unwrap();
     }
     let View { era, token, version, .. } = owner.read().await;
     let token = token.unwrap();
@@ -176,22 +175,20 @@ async fn a_view_reader_reconnects_but_refuses_and_leaves_a_read_only_server() {
 }
 
 #[tokio::test]
-async fn groups_are_listed_by_prefix_and_a_dropped_schema_has_none() {
+async fn names_with_quotes_have_a_view_and_a_dropped_schema_has_no_group() {
     let (_database, pool) = database_with("").await;
     let owner = Owner::start(&pool).await;
-    for (prefix, name) in [("%'", "b"), ("%'", "a'\\"), ("%'more", "c")] {
+    for (prefix, name) in [("%'", "b"), ("%'", "a'\\")] {
         let (group, request) =
             (group(prefix, name), Request::new(owner.request.worker, Says::Stays));
-        owner.registry.lease(&group, request).await.unwrap();
-        let reply = owner.registry.view(&group, ViewRequest::Read).await;
+        owner.registry.execute(&group, request).await.unwrap();
+        let reply = owner.registry.execute_view(&group, ViewRequest::Read).await;
         assert!(matches!(reply, Ok(ViewReply::View(_))), "{reply:?}");
     }
-    assert_eq!(owner.registry.groups("%'").await.unwrap(), ["a'\\", "b"]);
     for removal in ["DELETE FROM n_and_i.groups_1", "DROP SCHEMA n_and_i CASCADE"] {
         execute(&pool, removal).await;
         for request in [owner.publish(1, "a"), ViewRequest::Read, ViewRequest::Version] {
             assert_eq!(owner.view(request).await.unwrap(), ViewReply::NoGroup);
         }
-        assert_eq!(owner.registry.groups("").await.unwrap(), [""; 0]);
     }
 }
