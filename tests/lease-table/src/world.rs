@@ -71,12 +71,6 @@ pub trait Store: Default {
         *self = Self::default();
     }
 
-    /// Returns whether random faults may give this worker plans and drains. False if a release that
-    /// lacks them serves the worker.
-    fn can_steer(&mut self, _: WorkerId) -> bool {
-        true
-    }
-
     /// Returns the reply to a view request, or `None` if it fails.
     fn view(&mut self, _: &ViewRequest, _: ServerTime) -> Option<ViewReply> {
         None

@@ -99,9 +99,6 @@ impl<S: Store> World<S> {
     /// ignores the others and the partition count.
     fn steer(&mut self, worker: usize) {
         let Some(process) = self.processes.get(&worker) else { return };
-        if !self.registry.can_steer(process.id) {
-            return;
-        }
         let is_bare = process.embedder().is_none();
         let beyond = PartitionSet::all(self.partitions + 2);
         match self.random.below(12) {
