@@ -2,7 +2,7 @@
 
 use futures_lite::future::yield_now;
 use n_and_i::partitions::{Answer, Era, Request, Says, ViewReply, ViewRequest};
-use n_and_i::{Group, LeaseStore, RegistrationError, ServerTime};
+use n_and_i::{Config, Group, LeaseStore, RegistrationError, ServerTime};
 
 use super::fault::Fault;
 use super::registry::Broken;
@@ -25,7 +25,13 @@ impl LeaseStore for Broken {
         if self.fault == Fault::FailsOtherTerms && has_other_terms {
             return Err(RegistrationError::NotExecuted("other terms".into()));
         }
-        let mut answer = self.inner.execute(&group, request).await?;
+        let mut answer = self.inner.execute(&group, request.clone()).await?;
+        let has_pairs = matches!(answer, Answer::Occupied { terms, .. } if terms.partitions == 0);
+        if self.fault == Fault::TableIgnoresPairs && has_pairs {
+            let beside = Config::new("beside", group.interval()).unwrap();
+            let beside = beside.with_partitions(group.partitions().unwrap()).unwrap();
+            answer = self.inner.execute(beside.group(), request).await?;
+        }
         self.shared().locked.remove(&tag);
         if let (Fault::Racy, Answer::Renewed(renewed)) = (self.fault, &mut answer) {
             // Concurrent requests read the same value.
