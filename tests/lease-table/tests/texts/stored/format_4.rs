@@ -13,9 +13,9 @@ use super::Store;
 
 const TERMS: Terms = Terms { interval_millis: 1000, partitions: 12 };
 const IDS: [WorkerId; 3] = [
-    WorkerId::from_u128(0x4f1c2a9b_e07d4356_a1b8c3d2_e5f60718),
-    WorkerId::from_u128(0x9a3e5c7d_1b2f4860_8d7c6b5a_49382716),
-    WorkerId::from_u128(0x27d8b6f4_a0c9413e_95f1e2d3_c4b5a697),
+    WorkerId::from_u128(0x4f1c_2a9b_e07d_4356_a1b8_c3d2_e5f6_0718),
+    WorkerId::from_u128(0x9a3e_5c7d_1b2f_4860_8d7c_6b5a_4938_2716),
+    WorkerId::from_u128(0x27d8_b6f4_a0c9_413e_95f1_e2d3_c4b5_a697),
 ];
 
 struct Sample {

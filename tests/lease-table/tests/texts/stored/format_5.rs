@@ -10,7 +10,7 @@ const NOTE: &str = include_str!("../../../../stored/format-5/unreachable-note.tx
 fn a_note_keeps_its_address_and_its_unreachable_peer() {
     let note = Note::decode(NOTE.trim_end());
     assert_eq!(note.address.as_deref(), Some("127.0.0.1:44425"));
-    assert_eq!(note.unreachable, [WorkerId::from_u128(0x76ea0d89_62089527_3d450ab8_ce7800ec)]);
+    assert_eq!(note.unreachable, [WorkerId::from_u128(0x76ea_0d89_6208_9527_3d45_0ab8_ce78_00ec)]);
     // After a rollback, older code must find both fields as it wrote them.
     assert_eq!(note.encode(), NOTE.trim_end());
 }

@@ -16,7 +16,7 @@ const NOTES: &str = include_str!("../../../../stored/format-6/suspects-notes.txt
 /// When the sample's plan was made, in microseconds.
 const PLANNED_AT: u64 = 1_798_300_144_955_000;
 /// The member that is neither failing nor late.
-const PLANNER: WorkerId = WorkerId::from_u128(0x9a3e5c7d_1b2f4860_8d7c6b5a_49382716);
+const PLANNER: WorkerId = WorkerId::from_u128(0x9a3e_5c7d_1b2f_4860_8d7c_6b5a_4938_2716);
 
 const LATE: &str = "27d8b6f4a0c9413e95f1e2d3c4b5a697:1798300144955000";
 
