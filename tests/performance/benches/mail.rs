@@ -161,14 +161,14 @@ impl Worker {
         }
     }
 
-    fn start_with<S, F: Future<Output = ()> + 'static>(
+    fn start_with<S: n_and_i_test_support::Sharing, F: Future<Output = ()> + 'static>(
         config: Config<S>,
         server: &Server,
         run: impl FnOnce(Peers<S>) -> F,
     ) -> Self {
         let link = server.link();
         link.enable_hand_offs();
-        let (peers, driver) = discover(link, config);
+        let (peers, driver) = discover(S::registry(link), config);
         Self { handle: peers.handle(), driver: spawn_local(driver), work: spawn_local(run(peers)) }
     }
 
