@@ -11,8 +11,10 @@ use std::process::Command;
 const BUDGET: f64 = 1.6;
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const README: &str = include_str!("../../../../README.md");
+/// The default features of redis-rs are off, as in `n-and-i-redis`. They would make the plain program
+/// larger, and so lower the ratio.
 const PLAIN_DEPENDENCIES: &str = r#"
-redis = { version = "1", features = ["tokio-comp"] }
+redis = { version = "1", default-features = false, features = ["tokio-comp"] }
 tokio = { version = "1", features = ["macros", "rt-multi-thread", "signal", "time"] }
 tracing-subscriber = "0.3"
 "#;
