@@ -78,7 +78,7 @@ impl Recheck {
             ViewReply::View(view) | ViewReply::Changes { view, .. } => {
                 view.is_overdue(Phase::Member, view.last_request)
             }
-            ViewReply::NoGroup => true,
+            ViewReply::NoGroup | ViewReply::Pairs => true,
             _ => false,
         }
     }

@@ -49,6 +49,8 @@ async fn moves<S: Sharing>(config: Config<S>) {
     let mut before = alone(S::registry(old.clone()), &config);
     works(&before, &old_server).await;
     let after = alone(S::registry(new).moved_from(old), &config);
+    let is_ready = || after.handle(0).status().is_ready.then_some(());
+    eventually_async("the new worker finds the old group", is_ready).await;
     before.leave(0).await;
     works(&after, &old_server).await;
 }

@@ -241,7 +241,7 @@ impl Directory {
                 self.handle_changes(now, view, *workers);
             }
             ViewReply::View(view) => self.handle_view(now, view, are_recent),
-            ViewReply::NoGroup => {
+            ViewReply::NoGroup | ViewReply::Pairs => {
                 self.cursor = None;
                 self.pacing.set_workers(0);
                 self.schedule.handle_no_group(now);

@@ -73,7 +73,7 @@ impl<R: LeaseStore, O: LeaseStore> Stores<R, O> {
 ///
 /// The request does not specify an era, so the table grants nothing and replies with its current
 /// era. Any other reply results in `None`.
-async fn era_of(
+pub(super) async fn era_of(
     registry: &impl LeaseStore,
     scratch: &Group,
     worker: WorkerId,

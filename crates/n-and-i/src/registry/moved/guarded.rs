@@ -8,7 +8,6 @@ use n_and_i_core::partitions::guard::{Check, Guard, Locator, Progress, Step};
 use n_and_i_core::partitions::{self, Answer, ViewReply, ViewRequest};
 use n_and_i_core::{HandOff, HandOffReply, Left, WorkerId};
 
-use super::arrival::Arrival;
 use super::{Moved, Stores};
 use crate::config::Group;
 use crate::log_target::TARGET;
@@ -33,11 +32,20 @@ pub(crate) struct Guarded<R, O> {
 /// How far the worker has come in its move.
 struct Migration {
     guard: Guard,
-    arrival: Arrival,
+    search: Search,
     /// With pairs: whether the new registry has accepted a registration from this worker. While a
     /// worker waits for the old group, it registers only until the first success, which proves that
     /// the new registry works.
     has_registered: bool,
+}
+
+/// How far the [search](super::search) for the old group has come. A request that fails or times out
+/// keeps this progress.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Search {
+    NotFound,
+    Found,
+    Recorded,
 }
 
 impl<R, O> Guarded<R, O> {
@@ -64,7 +72,7 @@ impl<R, O> Guarded<R, O> {
         let guard_id = guard_id()?;
         let migration = Migration {
             guard: Guard::new(guard_id, group.terms().into(), self.time.now()),
-            arrival: Arrival::Unanswered(guard_id),
+            search: Search::NotFound,
             has_registered: false,
         };
         Ok(self.migration.get_or_init(|| Mutex::new(migration)))
@@ -94,15 +102,15 @@ impl<R: LeaseStore, O: LeaseStore> Guarded<R, O> {
             let step = lock(migration).guard.poll_step(self.time.now(), check);
             match step {
                 Step::Compare => {
+                    // Search first. Each comparison leaves a scratch group in both stores, and a
+                    // worker that finds nothing retries for ever.
+                    self.search(group, &old, worker, migration).await?;
                     let is_same = self.stores.is_same_place(group, &old, worker).await?;
                     lock(migration).guard.handle_comparison(is_same);
                 }
                 Step::AskOld(request) => {
                     let answer = self.stores.old.execute(&old, request).await?;
                     lock(migration).guard.handle_old_answer(self.time.now(), check, &answer);
-                    if lock(migration).arrival.finds_no_data(&answer) {
-                        Self::warn_of_empty_place(group, &old);
-                    }
                 }
                 // The old group has gone silent, and can be taken over at `at`.
                 Step::SleepUntil(at) => self.time.clone().sleep_until(at).await,
@@ -125,20 +133,23 @@ impl<R: LeaseStore, O: LeaseStore> Guarded<R, O> {
         }
     }
 
-    fn warn_of_empty_place(group: &Group, old: &Group) {
-        tracing::warn!(
-            target: TARGET,
-            group = group.name(),
-            registry = O::KIND,
-            old_name = old.name(),
-            old_prefix = old.prefix(),
-            error = "the old store has no data on this group. If the old server, name or prefix is \
-                     wrong, each task gets a second owner after two intervals",
-            remedy = "if old workers still run, stop the new ones, and correct moved_from, \
-                      with_old_name or with_old_prefix (for exec, the options --moved-from, \
-                      --moved-from-name and --moved-from-prefix)",
-            "old group was not found"
-        );
+    /// Completes the search for the old group, and records its success in the new registry.
+    async fn search(
+        &self,
+        group: &Group,
+        old: &Group,
+        worker: WorkerId,
+        migration: &Mutex<Migration>,
+    ) -> Result<(), RegistrationError> {
+        if lock(migration).search == Search::NotFound {
+            self.stores.find_old_group(group, old).await?;
+            lock(migration).search = Search::Found;
+        }
+        if lock(migration).search == Search::Found {
+            self.stores.write_record(group, worker).await?;
+            lock(migration).search = Search::Recorded;
+        }
+        Ok(())
     }
 }
 

@@ -1,70 +1,133 @@
-//! The warning of a move whose old place is empty.
+//! A worker that moves must first find the old group, or the record that an earlier worker has.
 
-use n_and_i::Registry;
+use n_and_i::{LeaseStore, RegistrationError, Registry};
 use n_and_i_test_support::paused::{join, pairs, partitions, pass};
-use n_and_i_test_support::{Ledger, Log, Server, Sharing};
+use n_and_i_test_support::{Fault, Ledger, Link, Server, Sharing};
 use n_and_i_tokio::{Config, Handle};
-use tracing::Level;
-use tracing::subscriber::set_default;
 
 use super::work;
 
-const WARNING: &str = "old group was not found";
+/// Returns a link that forwards every kind of request.
+fn link(server: &Server) -> Link {
+    let link = server.link().with_views();
+    link.enable_hand_offs();
+    link
+}
 
-/// Starts a worker with a ledger of its own, because a wrong move does give two owners.
-fn start<S: Send + 'static>(registry: impl Registry<S>, config: &Config<S>) -> Handle {
-    work(join(registry, config.clone()), 0, &Ledger::default())
+/// Workers of one service, whose ledger fails if a task has two owners.
+struct Service<S> {
+    config: Config<S>,
+    ledger: Ledger,
+}
+
+impl<S: Sharing> Service<S> {
+    /// Starts worker 1 on the server, and waits until it works.
+    async fn running_on(server: &Server, config: Config<S>) -> (Self, Handle) {
+        let service = Self { config, ledger: Ledger::default() };
+        let worker = service.start(1, S::registry(link(server)));
+        service.is_served_by(1).await;
+        (service, worker)
+    }
+
+    fn start(&self, worker: usize, registry: impl Registry<S>) -> Handle {
+        work(join(registry, self.config.clone()), worker, &self.ledger)
+    }
+
+    fn start_moved(&self, worker: usize, new: &Server, old: impl LeaseStore) -> Handle {
+        self.start(worker, S::registry(link(new)).moved_from(old))
+    }
+
+    async fn is_served_by(&self, worker: usize) {
+        pass(40.0).await;
+        assert_eq!(self.ledger.served_within(1.0).await, (12, vec![worker]));
+    }
+}
+
+/// Checks for a minute that the worker is never ready. Returns its error.
+async fn waits(worker: &Handle) -> String {
+    for _ in 0..6_000 {
+        pass(0.01).await;
+        assert!(!worker.status().is_ready, "a worker that finds no group must not be ready");
+    }
+    let error = worker.last_error().unwrap();
+    assert!(matches!(*error, RegistrationError::Configuration(_)), "{error}");
+    error.to_string()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wrong_server_name_or_prefix_is_logged_once_and_at_once() {
+async fn a_worker_waits_if_the_old_server_name_or_prefix_is_wrong() {
     async fn check<S: Sharing>(config: Config<S>) {
         for (is_server_wrong, name, prefix) in
             [(true, "feeds", ""), (false, "fedes", ""), (false, "feeds", "prod:")]
         {
-            let log = Log::default();
-            let _logging = set_default(log.clone());
             let [old, wrong, new] = [(); 3].map(|()| Server::new());
-            start(S::registry(old.link()), &config);
-            pass(20.0).await;
-
-            let named = if is_server_wrong { wrong.link() } else { old.link() };
-            let moved = S::registry(new.link()).moved_from(named).with_old_name(name).unwrap();
-            start(moved.with_old_prefix(prefix).unwrap(), &config);
-            pass(1.0).await;
-            let event = log.find(WARNING).expect("the warning");
-            assert_eq!(event.level, Level::WARN);
-            let place = ["registry", "old_name", "old_prefix"].map(|field| &event.fields[field]);
-            assert_eq!(place, ["link", name, prefix]);
-
-            pass(60.0).await;
-            assert_eq!(log.count(WARNING), 1);
+            let (service, _) = Service::running_on(&old, config.clone()).await;
+            let named = link(if is_server_wrong { &wrong } else { &old });
+            let moved = S::registry(link(&new)).moved_from(named).with_old_name(name).unwrap();
+            let error = waits(&service.start(2, moved.with_old_prefix(prefix).unwrap())).await;
+            let place = format!("no group {name:?} with the prefix {prefix:?}");
+            assert!(error.contains(&place) && error.contains("remove `moved_from`"), "{error}");
+            service.is_served_by(1).await;
         }
     }
     check(pairs("feeds")).await;
     check(partitions(12)).await;
 }
 
+/// The new worker takes its own place for the old one. A second new worker must not take the first
+/// for the old group.
 #[tokio::test(start_paused = true)]
-async fn a_correct_move_logs_no_warning_whenever_a_new_worker_restarts() {
+async fn workers_wait_if_the_old_prefix_was_forgotten_on_one_server() {
     async fn check<S: Sharing>(config: Config<S>) {
-        let log = Log::default();
-        let _logging = set_default(log.clone());
-        let (old, new) = (Server::new(), Server::new());
-        let start_new = || start(S::registry(new.link()).moved_from(old.link()), &config);
-        let old_worker = start(S::registry(old.link()), &config);
-        pass(20.0).await;
-        start_new();
-        for second in 0..60 {
-            let restarting = start_new();
-            if second == 20 {
-                old_worker.stop();
-            }
-            pass(1.0).await;
-            restarting.stop();
+        let server = Server::new();
+        let (mut service, _) = Service::running_on(&server, config).await;
+        service.config = service.config.with_prefix("prod:").unwrap();
+        for worker in [2, 3] {
+            waits(&service.start_moved(worker, &server, link(&server))).await;
         }
-        assert!(log.count("old group has ended") > 0);
-        assert_eq!(log.find(WARNING), None);
+        service.is_served_by(1).await;
+    }
+    check(pairs("feeds")).await;
+    check(partitions(12)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_worker_starts_its_move_once_the_old_group_appears() {
+    async fn check<S: Sharing>(config: Config<S>) {
+        let (old, new) = (Server::new(), Server::new());
+        let service = Service { config, ledger: Ledger::default() };
+        let moving = service.start_moved(2, &new, link(&old));
+        waits(&moving).await;
+        let before = service.start(1, S::registry(link(&old)));
+        service.is_served_by(1).await;
+        assert!(moving.status().is_ready);
+        before.stop();
+        service.is_served_by(2).await;
+    }
+    check(pairs("feeds")).await;
+    check(partitions(12)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_record_admits_a_restart_after_a_long_outage_but_no_later_move() {
+    async fn check<S: Sharing>(config: Config<S>) {
+        let [first, second, third] = [(); 3].map(|()| Server::new());
+        let (service, before) = Service::running_on(&first, config).await;
+        let moved = service.start_moved(2, &second, link(&first));
+        pass(10.0).await;
+        before.stop();
+        service.is_served_by(2).await;
+        moved.stop();
+        pass(3_600.0).await;
+
+        // The in-memory store still has the guards' expired table, as PostgreSQL would.
+        let mistaken = service.start_moved(3, &third, link(&first));
+        waits(&mistaken).await;
+        mistaken.stop();
+
+        first.restart();
+        service.start_moved(4, &second, link(&first));
+        service.is_served_by(4).await;
     }
     check(pairs("feeds")).await;
     check(partitions(12)).await;
@@ -72,36 +135,59 @@ async fn a_correct_move_logs_no_warning_whenever_a_new_worker_restarts() {
 
 #[tokio::test(start_paused = true)]
 async fn a_group_that_has_just_left_is_found() {
-    let log = Log::default();
-    let _logging = set_default(log.clone());
-    let (old, new) = (Server::new(), Server::new());
-    let old_worker = start(old.link(), &partitions(12));
-    pass(20.0).await;
-    old_worker.stop();
-    pass(3.0).await;
-    start(new.link().moved_from(old.link()), &partitions(12));
-    pass(1.0).await;
-    assert_eq!(log.count("old group has ended"), 1);
-    assert_eq!(log.find(WARNING), None);
+    async fn check<S: Sharing>(config: Config<S>) {
+        let (old, new) = (Server::new(), Server::new());
+        let (service, before) = Service::running_on(&old, config).await;
+        before.stop();
+        pass(8.0).await;
+        service.start_moved(2, &new, link(&old));
+        service.is_served_by(2).await;
+    }
+    check(pairs("feeds")).await;
+    check(partitions(12)).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn data_loss_during_a_move_is_not_taken_for_a_wrong_place() {
-    let log = Log::default();
-    let _logging = set_default(log.clone());
+async fn a_store_without_a_view_counts_as_found() {
+    for is_old_without_view in [true, false] {
+        let (old, new) = (Server::new(), Server::new());
+        let service = Service { config: partitions(12), ledger: Ledger::default() };
+        let (old, new) =
+            if is_old_without_view { (old.link(), link(&new)) } else { (link(&old), new.link()) };
+        service.start(1, new.moved_from(old));
+        service.is_served_by(1).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_search_is_retried_and_is_no_configuration_error() {
     let (old, new) = (Server::new(), Server::new());
-    let start_new = || start(new.link().moved_from(old.link()), &partitions(12));
-    let old_link = old.link();
-    start(old_link.clone(), &partitions(12));
+    let (service, _) = Service::running_on(&old, partitions(12)).await;
+    let to_old = link(&old);
+    to_old.cut();
+    let moving = service.start_moved(2, &new, to_old.clone());
     pass(20.0).await;
-    start_new();
+    assert!(matches!(*moving.last_error().unwrap(), RegistrationError::NotExecuted(_)));
+    to_old.restore();
     pass(20.0).await;
-    old_link.cut();
-    old.restart();
-    // The second worker finds the first one's new table, which is still recovering.
-    pass(6.0).await;
-    start_new();
-    pass(30.0).await;
-    assert_eq!(log.count("old group has ended"), 2);
-    assert_eq!(log.find(WARNING), None);
+    assert!(moving.status().is_ready);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_has_found_the_group_moves_even_if_it_cannot_write_the_record() {
+    let denied = || Fault::Fail(RegistrationError::Configuration("no permission".into()));
+    for fault in [denied(), Fault::Hang] {
+        let (old, new) = (Server::new(), Server::new());
+        let (service, before) = Service::running_on(&old, partitions(12)).await;
+        let (to_old, to_new) = (link(&old), link(&new));
+        to_new.plan([fault]);
+        service.start(2, to_new.moved_from(to_old.clone()));
+        // The old group vanishes before the worker could search again.
+        pass(0.1).await;
+        before.stop();
+        pass(0.1).await;
+        old.restart();
+        service.is_served_by(2).await;
+        assert_eq!(to_old.take_views().len(), 1, "the worker must search only once");
+    }
 }
