@@ -3,9 +3,10 @@
 use n_and_i_core::{Diagnostic, Failure, Machine, News};
 
 use super::{
-    NO_PLACE, NOT_AWAITED, REFUSAL, announce_at, poll_after, question, registers, standby_from,
+    AWAITED, NO_PLACE, NOT_AWAITED, REFUSAL, announce_at, poll_after, question, registers,
+    standby_from,
 };
-use crate::pairs::support::{Worker, at, counted};
+use crate::pairs::support::{Worker, at, counted, server};
 
 /// Fails the request in flight, without handling earlier deadlines.
 fn fail_at(worker: &mut Worker, now: u64, failure: Failure) {
@@ -34,6 +35,66 @@ fn an_announcement_that_hangs_until_the_turn_is_repeated_after_the_registration(
     assert!(registers(&mut worker));
     worker.register(counted(1, 3));
     assert!(question(&mut worker).is_some());
+}
+
+#[test]
+fn a_hand_off_survives_one_failed_announcement() {
+    for failure in [Failure::NotExecuted, Failure::Unknown, Failure::Repeatable] {
+        let mut worker = Worker::settled();
+        announce_at(&mut worker, 2_600);
+        fail_at(&mut worker, 2_610, failure);
+        let repeat = question(&mut worker).expect("the announcement must be repeated");
+        worker.answer_at(2_620, repeat, News::Announced { is_awaited: AWAITED });
+        let left = worker.drained_at(2_700).expect("a place");
+        assert_eq!(left.announced, server(2_620), "{failure:?}");
+    }
+}
+
+#[test]
+fn a_hand_off_survives_one_announcement_that_times_out() {
+    let mut worker = Worker::settled();
+    let first = announce_at(&mut worker, 2_600);
+    worker.sleep_until(2_850);
+    let repeat = question(&mut worker).expect("the announcement must be repeated");
+    assert_ne!(repeat, first);
+    worker.answer_at(2_860, repeat, News::Announced { is_awaited: AWAITED });
+    assert!(worker.drained_at(2_900).is_some());
+}
+
+#[test]
+fn a_worker_stops_without_a_hand_off_if_the_repeated_announcement_fails_too() {
+    let mut refused = Worker::settled();
+    announce_at(&mut refused, 2_600);
+    let mut hung = refused.clone();
+
+    fail_at(&mut refused, 2_610, Failure::NotExecuted);
+    fail_at(&mut refused, 2_620, Failure::NotExecuted);
+    assert!(refused.machine.is_stopped() && refused.machine.left().is_none());
+
+    hung.sleep_until(3_099);
+    assert!(!hung.machine.is_stopped());
+    hung.sleep_until(3_100);
+    assert!(hung.machine.is_stopped() && hung.machine.left().is_none());
+}
+
+#[test]
+fn a_repeated_announcement_does_not_delay_the_turn() {
+    let mut worker = Worker::settled();
+    announce_at(&mut worker, 3_100);
+    worker.sleep_until(3_350);
+    assert!(question(&mut worker).is_some());
+    worker.sleep_until(3_500);
+    assert!(registers(&mut worker));
+}
+
+#[test]
+fn an_announcement_is_not_repeated_once_the_lease_has_run_out() {
+    // The turn moves from 3,300 to 4,700, but the lease lasts only until 4,500.
+    let mut worker = Worker::start_at(400);
+    worker.register_all([counted(0, None), counted(0, 3), counted(0, 3), counted(2, 3)]);
+    announce_at(&mut worker, 4_400);
+    fail_at(&mut worker, 4_550, Failure::Unknown);
+    assert!(worker.machine.is_stopped());
 }
 
 #[test]
