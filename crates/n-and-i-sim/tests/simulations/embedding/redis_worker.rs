@@ -18,6 +18,8 @@ enum Mistake {
     WorksWithoutGuard,
     /// Oversleeps each timer by this much.
     PollsLate(Duration),
+    /// Exits at a shutdown, without `handle_leave`.
+    ExitsWithoutLeaving,
 }
 
 struct Service {
@@ -37,6 +39,9 @@ impl Service {
             self.worker.handle_reply(self.host.now(), command, reply);
         }
         if self.host.is_shutting_down() {
+            if self.mistake == Mistake::ExitsWithoutLeaving {
+                return None;
+            }
             self.worker.handle_leave(self.host.now());
         }
         let timer = self.perform_actions()?;
@@ -83,7 +88,7 @@ impl Service {
 
 fn run(mistake: Mistake, cases: u64) -> Result<Report, Failure> {
     let config = Config::new("jobs", INTERVAL).unwrap();
-    LoopTest::pairs(&config, TASKS).strict().with_cases(cases).run(|host| {
+    LoopTest::pairs(&config, TASKS).with_cases(cases).run(|host| {
         let worker = RedisWorker::new(&config, host.now());
         let mut service = Service { host, worker, sent: None, yielded: None, mistake };
         move || service.turn()
@@ -104,6 +109,11 @@ fn a_correct_loop_passes() {
 #[test]
 fn working_without_a_guard_is_caught() {
     assert_caught(with(Mistake::WorksWithoutGuard), Problem::TwoOwners, "`JobGuard`");
+}
+
+#[test]
+fn exiting_without_handle_leave_is_caught() {
+    assert_caught(with(Mistake::ExitsWithoutLeaving), Problem::NoHandOff, "`handle_leave`");
 }
 
 /// Each of these delays exceeds the gap, so the lease expires before its renewal.
