@@ -8,28 +8,16 @@ fn is_large() -> bool {
     std::env::var("MODEL").is_ok_and(|size| size == "large")
 }
 
-/// The least number of states that a search must visit, without and with
-/// [`Setup::listed_tasks`].
-#[derive(Clone, Copy)]
-struct MinStates {
-    pairs: usize,
-    listed: usize,
-}
-
-/// Checks the setup without and with listed tasks. Fewer states than expected would mean that
-/// something is not tried any more.
-fn check_at_least(MinStates { pairs, listed }: MinStates, setup: &Setup) {
-    assert!(check(setup.clone()) >= pairs);
-    assert!(check(Setup { listed_tasks: Some(LISTED_TASKS), ..setup.clone() }) >= listed);
+/// Checks the setup without and with [listed tasks](Setup::listed_tasks). Fewer states than
+/// `min_states` would mean that something is not tried any more.
+fn check_at_least(min_states: usize, setup: &Setup) {
+    assert!(check(setup.clone()) >= min_states);
+    assert!(check(Setup { listed_tasks: Some(LISTED_TASKS), ..setup.clone() }) >= min_states);
 }
 
 /// Checks workers that send no idempotency key, and then workers that do. Those have fewer states,
 /// because a repeat makes up for a lost message.
-fn check_min_states_without_and_with_keys(
-    without_keys: MinStates,
-    with_keys: usize,
-    setup: &Setup,
-) {
+fn check_min_states_without_and_with_keys(without_keys: usize, with_keys: usize, setup: &Setup) {
     check_at_least(without_keys, &Setup { without_key: setup.gaps.len(), ..setup.clone() });
     assert!(check(setup.clone()) >= with_keys);
 }
@@ -39,14 +27,14 @@ fn check_min_states_without_and_with_keys(
 fn a_stable_group_is_safe_under_any_two_faults() {
     let mut setup = Setup::new("settled, any two faults", 2, &Fault::ALL);
     if is_large() {
-        let without_keys = MinStates { pairs: 5_800_000, listed: 4_000_000 };
+        let without_keys = 5_800_000;
         let with_keys = 640_000;
         return check_min_states_without_and_with_keys(without_keys, with_keys, &setup);
     }
     (setup.starts_every, setup.delays) = (200, vec![200, 450, 1_250]);
     setup.steps = vec![-1_000, -50, 50, 300];
     (setup.intervals, setup.aftermath) = (2, 3);
-    let without_keys = MinStates { pairs: 695_000, listed: 465_000 };
+    let without_keys = 695_000;
     let with_keys = 640_000;
     check_min_states_without_and_with_keys(without_keys, with_keys, &setup);
 }
@@ -62,7 +50,7 @@ fn a_join_is_safe_under_any_fault() {
         (setup.delays, setup.steps) = (vec![300, 1_000, 1_250], vec![-300, 50, 300]);
         (setup.intervals, setup.aftermath) = (2, 3);
     }
-    let without_keys = MinStates { pairs: 195_000, listed: 148_000 };
+    let without_keys = 195_000;
     let with_keys = 175_000;
     check_min_states_without_and_with_keys(without_keys, with_keys, &setup);
 }
@@ -79,7 +67,7 @@ fn a_join_that_changes_every_assignment_is_safe_under_two_faults() {
         setup.delays = vec![300, 450, 1_000, 1_250];
         setup.faults.extend([Fault::LostReply, Fault::LoseOpen, Fault::Leave]);
     }
-    check_at_least(MinStates { pairs: 590_000, listed: 525_000 }, &setup);
+    check_at_least(590_000, &setup);
 }
 
 #[test]
@@ -93,7 +81,7 @@ fn workers_that_start_a_new_group_together_never_own_the_same_task() {
         (setup.faults, setup.starts_every) = (Fault::ALL.to_vec(), 250);
         setup.delays = vec![300, 1_000, 1_250];
     }
-    check_at_least(MinStates { pairs: 280_000, listed: 250_000 }, &setup);
+    check_at_least(280_000, &setup);
 }
 
 #[test]
@@ -104,7 +92,7 @@ fn every_task_is_owned_again_after_joins_leaves_and_crashes() {
     if is_large() {
         (setup.starts, setup.starts_every) = (2, 100);
     }
-    check_at_least(MinStates { pairs: 26_000, listed: 26_000 }, &setup);
+    check_at_least(26_000, &setup);
 }
 
 #[test]
@@ -119,7 +107,7 @@ fn workers_with_different_gaps_are_safe_under_slow_messages() {
     } else {
         setup.intervals = 2;
     }
-    check_at_least(MinStates { pairs: 270_000, listed: 240_000 }, &setup);
+    check_at_least(270_000, &setup);
 }
 
 #[test]
@@ -133,7 +121,7 @@ fn a_group_is_safe_if_the_server_loses_data_three_times() {
     } else {
         setup.intervals = 2;
     }
-    check_at_least(MinStates { pairs: 120_000, listed: 21_000 }, &setup);
+    check_at_least(120_000, &setup);
 }
 
 #[test]
@@ -148,7 +136,7 @@ fn a_group_is_safe_if_the_server_clock_steps_twice() {
         (setup.steps, setup.delays) = (vec![-300, -50, 50, 300], vec![450, 1_250]);
         (setup.intervals, setup.aftermath) = (2, 3);
     }
-    check_at_least(MinStates { pairs: 140_000, listed: 130_000 }, &setup);
+    check_at_least(140_000, &setup);
 }
 
 #[test]
@@ -161,7 +149,7 @@ fn two_workers_never_own_the_same_task_under_any_two_faults() {
     if !is_large() {
         (setup.name, setup.budget) = ("two workers, any two faults", 2);
     }
-    let without_keys = MinStates { pairs: 430_000, listed: 300_000 };
+    let without_keys = 430_000;
     let with_keys = 370_000;
     check_min_states_without_and_with_keys(without_keys, with_keys, &setup);
 }
@@ -179,7 +167,7 @@ fn a_hand_off_is_safe_under_any_other_fault() {
         (setup.delays, setup.steps) = (vec![300, 1_250], vec![-300, 50, 300]);
         setup.intervals = 2;
     }
-    check_at_least(MinStates { pairs: 750_000, listed: 600_000 }, &setup);
+    check_at_least(750_000, &setup);
 }
 
 /// The delays let a first copy arrive after its repeat, before or after the next worker's turn.
