@@ -5,16 +5,16 @@ use n_and_i_redis::Locator;
 
 /// Each URL's text before its password, and after the `@`.
 const URLS: &[(&str, &str)] = &[
-    ("redis://default:", "host:6379/2?protocol=resp3&db=1"),
+    ("redis://default:", "host:6379/2?protocol=resp3&db=2"),
     ("redis://:", "[::1]"),
     ("redis+sentinel://worker:", "one:26379,two,[::1]/service/3?protocol=resp3"),
     ("redis+sentinel://:", "one/my%20service?sentinel_username=a&sentinel_password=b"),
 ];
 
-/// Returns everything that an error, a warning or a debug log can say about a URL.
+/// Returns everything that an error or a debug log can say about a URL.
 fn shown(url: &str) -> String {
     match Locator::new(url) {
-        Ok(locator) => format!("{locator} {locator:?} {:?}", locator.ignored_parameters()),
+        Ok(locator) => format!("{locator} {locator:?}"),
         Err(error) => format!("{error} {error:?}"),
     }
 }
@@ -73,7 +73,7 @@ fn a_misplaced_password_is_named_and_refused_only_if_the_url_cannot_connect() {
         assert_eq!(Locator::new(url).is_ok(), can_connect, "{url}");
         assert!(shown(url).contains("misplaced"), "{}", shown(url));
     }
-    for url in ["redis://:YQ==@host", "redis://host?password=x"] {
+    for url in ["redis://:YQ==@host", "redis://:x@host?password=x"] {
         assert_eq!(Locator::new(url).unwrap().to_string(), "host:6379");
     }
 }
@@ -99,6 +99,25 @@ fn an_escaped_at_sign_marks_a_password_only_in_the_host() {
     ] {
         assert!(!Locator::new(url).unwrap().to_string().contains("hidden"), "{url}");
     }
+}
+
+#[test]
+fn a_port_or_database_that_may_be_a_part_of_the_password_is_not_shown() {
+    for url in ["redis://default:47114?port=sesame@host", "redis://default:1/47114?db=x@host"] {
+        let shown = shown(url);
+        assert!(shown.contains("is ignored") && !reveals(&shown, "47114"), "{shown}");
+    }
+}
+
+#[test]
+#[cfg(unix)]
+fn the_url_of_a_socket_is_refused_with_the_parameters_that_a_socket_supports() {
+    for (query, remedy) in [("database=1", "?db=NUMBER"), ("password=sesame", "pass=password")] {
+        let error = Locator::new(&format!("redis+unix:///redis.sock?{query}")).unwrap_err();
+        let shown = error.to_string();
+        assert!(shown.contains(remedy) && !reveals(&shown, "sesame"), "{shown}");
+    }
+    Locator::new("redis+unix:///redis.sock?db=2&user=me&pass=sesame&port=1").unwrap();
 }
 
 #[test]

@@ -1,44 +1,8 @@
-//! URLs that do not mean what their author thinks.
+//! URLs that do not mean what their author thinks. `tests/redis-clients` tests their parameters.
 
 use n_and_i_lease_table_tests::damage::reveals;
 use n_and_i_redis::{ConnectError, Locator, RedisRegistry};
 use n_and_i_test_support::{Log, Port, RedisServer, eventually_async};
-use tracing::Level;
-
-use super::register;
-
-const WARNING: &str = "URL parameter is ignored";
-
-#[tokio::test]
-async fn a_database_parameter_is_ignored_with_a_warning() {
-    let server = RedisServer::start();
-    server.command::<String>(&["ACL", "SETUSER", "worker", "on", ">sesame", "~*", "+@all"]);
-    let log = Log::default();
-    let _logging = tracing::subscriber::set_default(log.clone());
-    let url = format!("redis://worker:sesame@127.0.0.1:{}", server.port());
-
-    RedisRegistry::connect(format!("{url}/1?db=1&ssl=false&socket_timeout=5")).await.unwrap();
-    assert_eq!(log.events(), []);
-
-    register(&RedisRegistry::connect(format!("{url}?db=1")).await.unwrap()).await.unwrap();
-    let keyspace: String = server.command(&["INFO", "keyspace"]);
-    assert!(keyspace.contains("db0:") && !keyspace.contains("db1:"), "{keyspace}");
-    assert_eq!(log.count(WARNING), 1);
-    let warning = log.find(WARNING).unwrap();
-    assert_eq!((warning.target, warning.level), ("n_and_i", Level::WARN));
-    assert_eq!(warning.fields["address"], format!("127.0.0.1:{}", server.port()));
-    assert!(warning.fields["error"].contains("use database 0"), "{warning:?}");
-    assert!(warning.fields["remedy"].contains("Stop all workers"), "{warning:?}");
-    assert!(!reveals(&format!("{warning:?}"), "sesame"), "{warning:?}");
-}
-
-#[test]
-fn a_tls_parameter_in_a_rediss_url_is_reported_only_if_it_turns_tls_off() {
-    for (query, reports) in [("ssl=false", 1), ("tls=0", 1), ("ssl=true", 0), ("tls=1", 0)] {
-        let locator = Locator::new(&format!("rediss://127.0.0.1?{query}")).unwrap();
-        assert_eq!(locator.ignored_parameters().len(), reports, "{query}");
-    }
-}
 
 /// The command refuses to move a group to the store in which it is already.
 #[test]
@@ -59,13 +23,6 @@ async fn log_while_waiting(url: &str) -> Log {
         ended = RedisRegistry::connect(url) => panic!("{ended:?}"),
         _ = eventually_async("it waits", || log.find("waiting for Redis")) => log.clone(),
     }
-}
-
-#[tokio::test]
-async fn an_ignored_parameter_is_logged_before_the_server_is_reachable() {
-    let closed = Port::claim();
-    let log = log_while_waiting(&format!("redis://127.0.0.1:{}?ssl=true", closed.number())).await;
-    assert!(log.find(WARNING).unwrap().fields["remedy"].contains("rediss://"));
 }
 
 #[tokio::test]

@@ -9,14 +9,13 @@
 //! but the others still answer.
 
 use percent_encoding::percent_decode_str;
-use redis::RedisError;
 
 /// Names the mistake and its remedy.
-pub(crate) const MISTAKE: &str = "a password seems to be misplaced: write user:password@ before the host, or ?pass= after a socket";
+pub(super) const MISTAKE: &str = "a password seems to be misplaced: write user:password@ before the host, or ?pass= after a socket";
 
 /// Returns whether a URL, or a part of one, seems to have a misplaced password before the `?` that
 /// starts its parameters.
-pub(crate) fn is_in(url: &str) -> bool {
+pub fn is_in(url: &str) -> bool {
     let (address, _) = url.split_once('?').unwrap_or((url, ""));
     hosts(address).contains("%40")
         || before_password(&percent_decode_str(address).decode_utf8_lossy()).is_some()
@@ -31,22 +30,12 @@ fn hosts(address: &str) -> &str {
 }
 
 /// Returns what messages show instead of an address.
-pub(crate) fn placeholder() -> String {
+pub fn placeholder() -> String {
     format!("a hidden address ({MISTAKE})")
 }
 
-/// Cuts a server's error short where it quotes a password.
-pub(crate) fn hide_in_reply(error: RedisError) -> RedisError {
-    match (error.code(), error.detail().and_then(before_password)) {
-        (Some(code), Some(shown)) => {
-            redis::make_extension_error(code.to_owned(), Some(format!("{shown}=...")))
-        }
-        _ => error,
-    }
-}
-
 /// If `text` contains something like `password=`, returns everything before that `=`.
-fn before_password(text: &str) -> Option<&str> {
+pub fn before_password(text: &str) -> Option<&str> {
     text.match_indices('=').map(|(index, _)| &text[..index]).find(|before| {
         let name = before.trim_end().to_ascii_lowercase();
         ["password", "passwd", "pass", "pwd"].iter().any(|key| name.ends_with(key))
