@@ -1,19 +1,20 @@
 //! Servers with TLS, whose certificates come from a private CA.
 
 use std::fs;
+use std::pin::pin;
 use std::time::Duration;
 
 use futures_lite::future::block_on;
-use n_and_i::Config;
+use n_and_i::{Config, RegistrationError};
+use n_and_i_lease_table_tests::damage::reveals;
 use n_and_i_redis::{ConnectError, Locator, RedisRegistry};
 use n_and_i_test_support::{
-    Group, Log, Port, RedisCluster, RedisServer, Sentinel, eventually_async,
+    FaultProxy, Group, Log, Port, RedisCluster, RedisServer, Sentinel, eventually_async,
     has_run_without_system_roots,
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tempfile::TempDir;
 use tokio::time::timeout;
-use tracing::Level;
 
 use crate::connections::works;
 use crate::register;
@@ -113,59 +114,77 @@ async fn files_may_start_with_a_byte_order_mark() {
     timeout(PATIENCE, RedisRegistry::connect(files.url(&port))).await.unwrap().unwrap();
 }
 
-/// A URL that is shared with another service may name a key that only that service can read.
+/// This server demands no client certificate, so it would accept a client that skipped its own.
 #[tokio::test]
-async fn a_missing_key_is_not_blamed_for_a_wrong_server() {
+async fn connect_names_an_unusable_file_and_waits_for_it_without_connecting() {
     if has_run_without_system_roots() {
         return;
     }
     let (files, server, port) = (Files::new(), RedisServer::start(), Port::claim());
     files.enable_tls(&server, &port);
-    let foreign = Files::new();
-    let misnamed = files.url(&port).replace("127.0.0.1", "localhost");
-    for (url, remedy) in [(foreign.url(&port), "ssl_ca_certs"), (misnamed, "subjectAltName")] {
-        let connecting = RedisRegistry::connect(url.replace("client.key", "missing"));
-        let error = timeout(PATIENCE, connecting).await.unwrap().unwrap_err().to_string();
-        assert!(error.contains("invalid peer certificate"), "{error}");
-        assert!(error.contains(remedy) && !error.contains("ssl_keyfile"), "{error}");
+    server.command::<()>(&["CONFIG", "SET", "tls-auth-clients", "no"]);
+    let proxy = FaultProxy::start(port.number());
+    let url =
+        files.url(&port).replace(&format!(":{}?", port.number()), &format!(":{}?", proxy.port()));
+    let late = files.path("sesame");
+    for (file, parameter) in
+        [("ca.crt", "ssl_ca_certs"), ("client.crt", "ssl_certfile"), ("client.key", "ssl_keyfile")]
+    {
+        let (log, connections) = (Log::default(), proxy.connections());
+        let _logging = tracing::subscriber::set_default(log.clone());
+        let mut connecting = pin!(RedisRegistry::connect(url.replace(file, "sesame")));
+        let warning = tokio::select! {
+            ended = &mut connecting => panic!("{parameter}: {ended:?}"),
+            warning = eventually_async("it waits", || log.find("waiting for Redis")) => warning,
+        };
+        let error = &warning.fields["error"];
+        assert!(error.contains(&format!("{parameter} cannot be read")), "{error}");
+        assert!(error.contains("correct the file, or remove the parameter"), "{error}");
+        assert!(!reveals(&format!("{warning:?}"), "sesame"), "{warning:?}");
+        assert_eq!(proxy.connections(), connections, "{parameter}");
+
+        fs::copy(files.path(file), &late).unwrap();
+        timeout(PATIENCE, connecting).await.unwrap().unwrap();
+        fs::remove_file(&late).unwrap();
     }
 }
 
 #[tokio::test]
-async fn connect_names_a_missing_key_that_the_server_demands_and_retries() {
+async fn a_request_fails_for_as_long_as_a_file_is_damaged() {
     if has_run_without_system_roots() {
         return;
     }
     let (files, server, port) = (Files::new(), RedisServer::start(), Port::claim());
     files.enable_tls(&server, &port);
-    let log = Log::default();
-    let _logging = tracing::subscriber::set_default(log.clone());
-    let warning = tokio::select! {
-        ended = RedisRegistry::connect(files.url(&port).replace("client.key", "missing")) => {
-            panic!("{ended:?}")
-        }
-        warning = eventually_async("it waits", || log.find("waiting for Redis")) => warning,
-    };
-    assert!(warning.fields["error"].contains("ssl_keyfile cannot be read"), "{warning:?}");
+    server.command::<()>(&["CONFIG", "SET", "tls-auth-clients", "no"]);
+    let registry = RedisRegistry::from_locator(Locator::new(&files.url(&port)).unwrap());
+    let key = fs::read(files.path("client.key")).unwrap();
+    fs::write(files.path("client.key"), &key[..key.len() / 2]).unwrap();
+    let error = register(&registry).await.unwrap_err();
+    assert!(matches!(error, RegistrationError::NotExecuted(_)), "{error:?}");
+    assert!(error.to_string().contains("ssl_keyfile holds no unencrypted key"), "{error}");
+
+    fs::write(files.path("client.key"), key).unwrap();
+    register(&registry).await.unwrap();
 }
 
 #[tokio::test]
-async fn missing_roots_are_blamed_for_an_untrusted_server_but_not_for_one_that_is_down() {
+async fn a_parameter_with_an_empty_value_names_no_file() {
     if has_run_without_system_roots() {
         return;
     }
     let (files, server, port) = (Files::new(), RedisServer::start(), Port::claim());
-    let locator = Locator::new(&files.url(&port).replace("ca.crt", "missing")).unwrap();
-    let registry = RedisRegistry::from_locator(locator);
-    let error = format!("{:?}", register(&registry).await.unwrap_err());
-    assert!(!error.contains("ssl_ca_certs"), "{error}");
     files.enable_tls(&server, &port);
-    let error = format!("{:?}", register(&registry).await.unwrap_err());
-    assert!(error.contains("ssl_ca_certs cannot be read"), "{error}");
+    server.command::<()>(&["CONFIG", "SET", "tls-auth-clients", "no"]);
+    let mut url = files.url(&port);
+    for file in ["client.crt", "client.key"] {
+        url = url.replace(&files.path(file), "");
+    }
+    timeout(PATIENCE, RedisRegistry::connect(url)).await.unwrap().unwrap();
 }
 
 #[tokio::test]
-async fn the_suggested_url_of_a_sentinel_keeps_tls_and_works_with_a_password_and_a_missing_key() {
+async fn the_suggested_url_of_a_sentinel_keeps_tls_and_works_with_a_password() {
     if has_run_without_system_roots() {
         return;
     }
@@ -180,7 +199,7 @@ async fn the_suggested_url_of_a_sentinel_keeps_tls_and_works_with_a_password_and
         files.path("server.key"),
     );
     let sentinel = Sentinel::watching(server_port.number(), &settings);
-    let plain = files.url(&sentinel_port).replace("client.key", "missing");
+    let plain = files.url(&sentinel_port);
     let error = RedisRegistry::connect(&plain).await.unwrap_err();
     let ConnectError::IsSentinel { url, .. } = error else { panic!("{error}") };
     assert!(url.starts_with("rediss+sentinel://"), "{url}");
@@ -188,30 +207,6 @@ async fn the_suggested_url_of_a_sentinel_keeps_tls_and_works_with_a_password_and
     sentinel.command(&["ACL", "SETUSER", "default", ">secret"]);
     let (_, query) = plain.split_once('?').unwrap();
     RedisRegistry::connect(format!("{url}?{query}&sentinel_password=secret")).await.unwrap();
-}
-
-#[tokio::test]
-async fn a_missing_key_is_reported_once_and_costs_a_worker_no_command() {
-    if has_run_without_system_roots() {
-        return;
-    }
-    let (files, server, port) = (Files::new(), RedisServer::start(), Port::claim());
-    files.enable_tls(&server, &port);
-    server.command::<()>(&["CONFIG", "SET", "tls-auth-clients", "no"]);
-    let url = files.url(&port).replace("client.key", "missing");
-    let log = Log::default();
-    let _logging = tracing::subscriber::set_default(log.clone());
-    let registry = RedisRegistry::connect(url).await.unwrap();
-    let pings = server.calls("ping");
-    register(&registry).await.unwrap();
-    assert_eq!(server.calls("ping"), pings);
-
-    assert_eq!(log.count("URL parameter is ignored"), 1);
-    let warning = log.find("URL parameter is ignored").unwrap();
-    assert_eq!((warning.target, warning.level), ("n_and_i", Level::WARN));
-    assert_eq!(warning.fields["address"], format!("127.0.0.1:{}", port.number()));
-    assert!(warning.fields["error"].contains("ssl_keyfile"), "{warning:?}");
-    assert!(warning.fields.contains_key("remedy"), "{warning:?}");
 }
 
 /// Outside a Tokio runtime, redis-rs connects through smol.
