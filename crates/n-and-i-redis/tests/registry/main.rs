@@ -1,5 +1,8 @@
 //! The registry for redis-rs. Most of its tests on real servers are in the package `tests/redis`.
 
 mod damaged_urls;
+mod epochs;
+mod sentinel_links;
 mod size;
 mod smol;
+mod support;

@@ -1,0 +1,159 @@
+//! Refuses the replies of a primary that the sentinels have replaced.
+//!
+//! After `SENTINEL FAILOVER`, the former primary accepts writes for about ten more seconds, so no
+//! request on an open connection fails. A worker that stayed there would own the same tasks as a
+//! worker that has just connected to the new primary. So at the same time as each request, we ask
+//! all sentinels for their configuration epoch.
+//!
+//! No worker reaches the new primary before a sentinel names it, and a sentinel raises its epoch at
+//! that moment. So if no sentinel has raised its epoch, our request was sent before the first
+//! request to the new primary. That is the case in any failover that loses writes, and the new
+//! primary waits for such leases to end.
+//!
+//! The sentinel that leads the failover may be outside the majority that answers first. The others
+//! learn from it about 0.1 s later. With pairs, that delay is harmless while it is shorter than the
+//! gap. With partitions, it bounds the overlap, which also needs a worker that then fails to claim
+//! its partitions on the new primary.
+//!
+//! These simpler checks do not work:
+//!
+//! - Comparing addresses, or repeating the vote. While the right sentinels are down, a misconfigured
+//!   one would stop running workers, or lead them to another server.
+//! - Subscribing to `+switch-master`. That needs another permission, and a subscriber cannot tell a
+//!   dead connection from silence.
+//! - Detecting the failover in the scripts. The former primary only shows that it has lost a
+//!   replica, as it does whenever a replica restarts.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Poll;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, Either, select};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use redis::aio::{ConnectionLike, MultiplexedConnection};
+use redis::{Cmd, RedisFuture, RedisResult, Value};
+
+use super::sentinel_link::SentinelLink;
+use crate::connection::Shared;
+use crate::runtime::timeout;
+
+/// The upper bound of [`patience`].
+const MAX_PATIENCE: Duration = Duration::from_millis(200);
+
+/// A connection to the primary that the sentinels have named in one configuration epoch.
+#[derive(Clone)]
+pub(super) struct PrimaryConnection {
+    pub(super) connection: MultiplexedConnection,
+    /// The epoch of the vote that has chosen this connection's server. The epoch of the latest vote
+    /// would not do, because that may have been a vote for another connection, after a failover.
+    epoch: Arc<AtomicU64>,
+    links: Arc<[SentinelLink]>,
+}
+
+impl PrimaryConnection {
+    pub(super) fn new(
+        connection: MultiplexedConnection,
+        epoch: u64,
+        links: Arc<[SentinelLink]>,
+    ) -> Self {
+        Self { connection, epoch: Arc::new(epoch.into()), links }
+    }
+
+    async fn send_and_check(&mut self, command: &Cmd, interval: Duration) -> RedisResult<Value> {
+        let mut answers = Answers {
+            pending: self.links.iter().map(|link| link.epoch(interval).boxed()).collect(),
+            expected: self.epoch.load(Ordering::Relaxed),
+            count: 0,
+            highest: 0,
+        };
+        let reply = self.connection.req_packed_command(command);
+        let reply = match select(reply, pin!(answers.wait_for(self.links.len()))).await {
+            Either::Left((reply, _)) => reply?,
+            Either::Right((checked, reply)) => {
+                checked?;
+                reply.await?
+            }
+        };
+        // Wait only for a majority. One frozen sentinel would otherwise delay every reply, and with
+        // pairs, a delay that comes and goes makes workers overtake each other.
+        let majority = self.links.len() / 2 + 1;
+        if let Some(checked) = timeout(patience(interval), answers.wait_for(majority)).await {
+            checked?;
+        }
+        // Sentinels that are set up from scratch start at epoch 0. If we kept the higher epoch, we
+        // would miss their next failover.
+        if answers.count >= majority {
+            self.epoch.fetch_min(answers.highest, Ordering::Relaxed);
+        }
+        Ok(reply)
+    }
+}
+
+impl Shared for PrimaryConnection {
+    fn share(&self) -> Box<dyn Shared> {
+        Box::new(self.clone())
+    }
+
+    fn is_closed(&mut self) -> BoxFuture<'_, bool> {
+        self.connection.is_closed()
+    }
+
+    fn send<'a>(&'a mut self, command: &'a Cmd, interval: Duration) -> RedisFuture<'a, Value> {
+        Box::pin(self.send_and_check(command, interval))
+    }
+}
+
+/// Returns how long silent sentinels may delay a reply. After that, the reply is accepted, because
+/// an outage of the sentinels must not stop the work.
+fn patience(interval: Duration) -> Duration {
+    (interval / 32).min(MAX_PATIENCE)
+}
+
+/// The epochs that the sentinels report during one request.
+struct Answers<'a> {
+    pending: FuturesUnordered<BoxFuture<'a, Option<u64>>>,
+    /// The epoch of the connection.
+    expected: u64,
+    count: usize,
+    highest: u64,
+}
+
+impl Answers<'_> {
+    /// Waits until `enough` sentinels have answered, or until all have answered or failed. Takes
+    /// every answer into account that has arrived by then, and fails at the first higher epoch.
+    fn wait_for(&mut self, enough: usize) -> impl Future<Output = RedisResult<()>> {
+        poll_fn(move |cx| {
+            while let Poll::Ready(Some(answer)) = self.pending.poll_next_unpin(cx) {
+                if let Some(epoch) = answer {
+                    self.count += 1;
+                    self.highest = self.highest.max(epoch);
+                }
+            }
+            if self.highest > self.expected {
+                let cause =
+                    "the sentinels report a failover, so this server may be a former primary";
+                Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, cause).into()))
+            } else if self.count >= enough || self.pending.is_empty() {
+                Poll::Ready(Ok(()))
+            } else {
+                Poll::Pending
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silent_sentinels_delay_a_reply_by_a_32nd_of_the_interval_and_at_most_200_ms() {
+        assert_eq!(patience(Duration::from_millis(3_200)), Duration::from_millis(100));
+        assert_eq!(patience(Duration::from_secs(60)), Duration::from_millis(200));
+    }
+}

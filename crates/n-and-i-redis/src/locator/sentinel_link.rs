@@ -1,0 +1,169 @@
+//! Keeps a connection to one sentinel open, to read its configuration epoch with each request.
+//!
+//! A request waits only for the fastest sentinels, and no background task drives this code. So
+//! whatever a request leaves unfinished is kept for the next one. Otherwise a slow sentinel could
+//! never finish its handshake, and would look like a dead one.
+
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Wake, Waker};
+use std::time::{Duration, Instant};
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared};
+use futures_util::task::AtomicWaker;
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncConnectionConfig, ConnectionInfo};
+
+use super::sentinels::{ask_for_state, epoch_in, read_state};
+use crate::tls::TlsFiles;
+
+/// For how many intervals a connection or an attempt to connect may be silent. After that it is
+/// replaced, because it may be half-open.
+const SILENT_INTERVALS: u32 = 4;
+
+/// The connection to one sentinel, which all requests of a registry share.
+pub(super) struct SentinelLink {
+    sentinel: ConnectionInfo,
+    service: Arc<str>,
+    tls: Arc<TlsFiles>,
+    session: Mutex<Option<Arc<Session>>>,
+}
+
+impl SentinelLink {
+    /// Creates a link that connects when it is first used.
+    pub(super) fn new(sentinel: ConnectionInfo, service: &str, tls: Arc<TlsFiles>) -> Self {
+        Self { sentinel, service: service.into(), tls, session: Mutex::default() }
+    }
+
+    /// Returns the epoch that the sentinel reports after this future was first polled, or `None` if
+    /// the sentinel has failed. If the sentinel is silent, this waits for ever.
+    pub(super) async fn epoch(&self, interval: Duration) -> Option<u64> {
+        // If the sentinel has restarted or closed an idle connection, we notice only now. Try once
+        // more, or this request would go unchecked.
+        for _ in 0..2 {
+            let session = self.session(interval);
+            let connection = session.attempt.result.clone().await.ok()?;
+            if let Some(epoch) = session.ask(connection, Arc::clone(&self.service)).await {
+                return Some(epoch);
+            }
+            session.is_broken.store(true, Ordering::Relaxed);
+        }
+        None
+    }
+
+    fn session(&self, interval: Duration) -> Arc<Session> {
+        let mut session = lock(&self.session);
+        session.take_if(|session| session.is_over(interval));
+        Arc::clone(session.get_or_insert_with(|| Arc::new(self.new_session())))
+    }
+
+    fn new_session(&self) -> Session {
+        let sentinel = self.sentinel.clone();
+        let service = Arc::clone(&self.service);
+        let tls = Arc::clone(&self.tls);
+        let attempt = Step::new(Box::pin(async move {
+            // The timeouts of redis-rs would also run while no request drives the attempt.
+            let config = AsyncConnectionConfig::new()
+                .set_connection_timeout(None)
+                .set_response_timeout(None);
+            // Reading the state is a part of the attempt, so that a sentinel that refuses the
+            // command gets only one new connection in each interval.
+            match read_state(&sentinel, &service, &tls, &config).await {
+                Ok((_, connection)) => Ok(connection),
+                Err(_) => Err(Instant::now()),
+            }
+        }));
+        Session { attempt, oldest_query: Mutex::default(), is_broken: AtomicBool::new(false) }
+    }
+}
+
+/// One attempt to connect, and the connection that results from it.
+struct Session {
+    /// The error is the time of the failure.
+    attempt: Step<Result<MultiplexedConnection, Instant>>,
+    /// The oldest query that is not known to have ended. A late answer is too old to vouch for any
+    /// request, but it shows that the connection is alive.
+    oldest_query: Mutex<Option<Step<Option<u64>>>>,
+    is_broken: AtomicBool,
+}
+
+impl Session {
+    /// Returns whether it is time for a new attempt.
+    fn is_over(&self, interval: Duration) -> bool {
+        let limit = interval * SILENT_INTERVALS;
+        match self.attempt.result.peek() {
+            None => self.attempt.progress.silence() > limit,
+            Some(Err(failed_at)) => failed_at.elapsed() >= interval,
+            Some(Ok(_)) => {
+                let mut oldest = lock(&self.oldest_query);
+                oldest.take_if(|query| query.result.clone().now_or_never().is_some());
+                self.is_broken.load(Ordering::Relaxed)
+                    || oldest.as_ref().is_some_and(|query| query.progress.silence() > limit)
+            }
+        }
+    }
+
+    fn ask(
+        &self,
+        mut connection: MultiplexedConnection,
+        service: Arc<str>,
+    ) -> Shared<BoxFuture<'static, Option<u64>>> {
+        let query = Step::new(Box::pin(async move {
+            let state = ask_for_state(&mut connection, &service).await.ok()?;
+            Some(epoch_in(&state))
+        }));
+        let result = query.result.clone();
+        lock(&self.oldest_query).get_or_insert(query);
+        result
+    }
+}
+
+/// A future that any number of requests can await, and that outlives them.
+struct Step<T> {
+    result: Shared<BoxFuture<'static, T>>,
+    progress: Arc<Progress>,
+}
+
+impl<T: Clone + 'static> Step<T> {
+    fn new(mut future: BoxFuture<'static, T>) -> Self {
+        let progress =
+            Arc::new(Progress { woken_at: Mutex::new(Instant::now()), task: AtomicWaker::new() });
+        let watched = Arc::clone(&progress);
+        let waker = Waker::from(Arc::clone(&progress));
+        let result = poll_fn(move |cx| {
+            watched.task.register(cx.waker());
+            future.as_mut().poll(&mut Context::from_waker(&waker))
+        });
+        Self { result: result.boxed().shared(), progress }
+    }
+}
+
+/// A waker that records when its future could last make progress.
+///
+/// The age of an attempt does not tell whether it is stuck. If the other sentinels are faster, each
+/// request advances the attempt by only one round trip. With pairs, a handshake with TLS and a
+/// password then takes more than [`SILENT_INTERVALS`] intervals.
+struct Progress {
+    woken_at: Mutex<Instant>,
+    task: AtomicWaker,
+}
+
+impl Progress {
+    fn silence(&self) -> Duration {
+        lock(&self.woken_at).elapsed()
+    }
+}
+
+impl Wake for Progress {
+    fn wake(self: Arc<Self>) {
+        *lock(&self.woken_at) = Instant::now();
+        self.task.wake();
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // Ignore poisoning: a panic cannot leave this state inconsistent.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

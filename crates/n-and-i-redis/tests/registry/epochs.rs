@@ -1,0 +1,128 @@
+//! Single requests to a primary that keeps answering, while the sentinels change their epoch.
+//! `tests/redis-clients` takes whole groups through real failovers.
+
+use n_and_i::RegistrationError;
+use n_and_i_redis::{Locator, RedisRegistry};
+use n_and_i_test_support::{RedisServer, Sentinel};
+use redis::AsyncConnectionConfig;
+
+use crate::support::{HOUR, counted, in_epoch, register, sentinels, unconnected, url_of};
+
+/// Makes the sentinels name `server` in this epoch. This also closes their connections.
+fn announce(sentinels: &mut [Sentinel], server: &RedisServer, epoch: u64) {
+    sentinels.iter_mut().for_each(Sentinel::kill);
+    for sentinel in sentinels {
+        sentinel.replace(server.port(), &in_epoch(epoch));
+    }
+}
+
+/// Asserts that the next request fails, and that the one after it reaches `new`.
+async fn assert_follows(registry: &RedisRegistry, new: &RedisServer) {
+    let error = register(registry, HOUR).await.unwrap_err();
+    assert!(matches!(error, RegistrationError::Unknown(_)), "{error:?}");
+    assert!(error.to_string().contains("the sentinels report a failover"), "{error}");
+    register(registry, HOUR).await.unwrap();
+    assert_eq!(counted(new), 1);
+}
+
+#[tokio::test]
+async fn the_first_request_after_a_failover_fails_even_if_all_sentinels_have_restarted() {
+    let [old, new] = [(); 2].map(|()| RedisServer::start());
+    let mut sentinels = sentinels::<3>(&old, 0);
+    let registry = unconnected(&url_of(&sentinels));
+    register(&registry, HOUR).await.unwrap();
+
+    announce(&mut sentinels, &new, 1);
+    assert_follows(&registry, &new).await;
+}
+
+#[tokio::test]
+async fn one_higher_epoch_fails_a_request_although_the_majority_has_answered_first() {
+    let [old, new] = [(); 2].map(|()| RedisServer::start());
+    let mut sentinels = sentinels::<3>(&old, 0);
+    let registry = unconnected(&url_of(&sentinels));
+    register(&registry, HOUR).await.unwrap();
+
+    announce(&mut sentinels[..1], &new, 1);
+    // Without a reply from the server, only the third answer can end the request.
+    old.suspend();
+    let request = tokio::time::timeout(HOUR / 60, register(&registry, HOUR));
+    let error = request.await.expect("the request must fail").unwrap_err();
+    assert!(error.to_string().contains("the sentinels report a failover"), "{error}");
+}
+
+#[tokio::test]
+async fn a_vote_for_another_connection_does_not_hide_a_failover() {
+    let [old, new] = [(); 2].map(|()| RedisServer::start());
+    let mut sentinels = sentinels::<3>(&old, 0);
+    let locator = Locator::new(&url_of(&sentinels)).unwrap();
+    let registry = RedisRegistry::from_locator(locator.clone());
+    register(&registry, HOUR).await.unwrap();
+
+    announce(&mut sentinels, &new, 1);
+    let config =
+        AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
+    locator.connect(None, &config).await.unwrap();
+    assert_follows(&registry, &new).await;
+}
+
+#[tokio::test]
+async fn the_first_failover_of_sentinels_that_were_set_up_from_scratch_is_noticed() {
+    let [old, new] = [(); 2].map(|()| RedisServer::start());
+    let mut sentinels = sentinels::<3>(&old, 5);
+    let registry = unconnected(&url_of(&sentinels));
+    register(&registry, HOUR).await.unwrap();
+
+    announce(&mut sentinels, &old, 0);
+    // On a busy machine, the sentinels may be too slow for a single request.
+    for _ in 0..5 {
+        register(&registry, HOUR).await.unwrap();
+    }
+    announce(&mut sentinels, &new, 1);
+    assert_follows(&registry, &new).await;
+}
+
+#[tokio::test]
+async fn a_minority_with_a_lower_epoch_fails_no_later_request() {
+    let [server, unrelated] = [(); 2].map(|()| RedisServer::start());
+    let mut sentinels = sentinels::<3>(&server, 5);
+    let registry = unconnected(&url_of(&sentinels));
+    register(&registry, HOUR).await.unwrap();
+
+    announce(&mut sentinels[..1], &unrelated, 0);
+    sentinels[1..].iter().for_each(Sentinel::suspend);
+    register(&registry, HOUR).await.unwrap();
+    sentinels[1..].iter().for_each(Sentinel::resume);
+    register(&registry, HOUR).await.unwrap();
+    assert_eq!(counted(&server), 3);
+}
+
+#[tokio::test]
+async fn a_connection_stays_where_it_is_while_only_a_wrong_sentinel_is_alive() {
+    let [server, unrelated] = [(); 2].map(|()| RedisServer::start());
+    let mut sentinels = sentinels::<3>(&server, 0);
+    let registry = unconnected(&url_of(&sentinels));
+    register(&registry, HOUR).await.unwrap();
+
+    sentinels.iter_mut().for_each(Sentinel::kill);
+    announce(&mut sentinels[..1], &unrelated, 0);
+    for _ in 0..3 {
+        register(&registry, HOUR).await.unwrap();
+    }
+    assert_eq!((counted(&server), counted(&unrelated)), (4, 0));
+}
+
+#[tokio::test]
+async fn a_connection_that_the_primary_has_closed_is_replaced_before_the_next_request() {
+    let server = RedisServer::start();
+    let sentinels = sentinels::<1>(&server, 0);
+    let registry = unconnected(&url_of(&sentinels));
+    register(&registry, HOUR).await.unwrap();
+
+    server.command::<u64>(&["CLIENT", "KILL", "TYPE", "normal"]);
+    // Each timer takes a turn of the event loop, in which the connection's task can notice.
+    for _ in 0..20 {
+        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+    }
+    register(&registry, HOUR).await.unwrap();
+}

@@ -1,0 +1,177 @@
+//! The connections on which a registry reads the sentinels' epochs.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use n_and_i_redis::RedisRegistry;
+use n_and_i_test_support::{FaultProxy, RedisServer, Sentinel};
+use tokio::time::{sleep, timeout};
+
+use crate::support::{HOUR, register, sentinels, unconnected, url_of};
+
+/// Far longer than anything here should take.
+const LIMIT: Duration = Duration::from_secs(180);
+const SHORT: Duration = Duration::from_millis(100);
+
+/// Three sentinels, of which the registry reaches the first through a proxy.
+struct Setup {
+    sentinels: [Sentinel; 3],
+    proxy: FaultProxy,
+    registry: RedisRegistry,
+    server: RedisServer,
+}
+
+impl Setup {
+    /// Returns once the registry has a connection to the primary and to each sentinel.
+    async fn connected() -> Self {
+        let server = RedisServer::start();
+        let sentinels = sentinels(&server, 0);
+        let proxy = FaultProxy::start(sentinels[0].port());
+        let through_proxy = format!("127.0.0.1:{}", proxy.port());
+        let url = url_of(&sentinels).replace(&sentinels[0].address(), &through_proxy);
+        let setup = Self { sentinels, proxy, registry: unconnected(&url), server };
+        // The vote sends two commands, and so does a link for its first answer.
+        setup.register_until(HOUR, || setup.proxy.requests() >= 5).await;
+        setup
+    }
+
+    async fn register_until(&self, interval: Duration, is_done: impl Fn() -> bool) {
+        let requests = async {
+            while !is_done() {
+                register(&self.registry, interval).await.unwrap();
+                sleep(Duration::from_millis(10)).await;
+            }
+        };
+        timeout(LIMIT, requests).await.expect("the condition must come true");
+    }
+}
+
+#[tokio::test]
+async fn a_link_stays_open_and_outlasts_the_connection_to_the_primary() {
+    let setup = Setup::connected().await;
+    let (connections, requests) = (setup.proxy.connections(), setup.proxy.requests());
+    setup.register_until(HOUR, || setup.proxy.requests() >= requests + 10).await;
+    assert_eq!(setup.proxy.connections(), connections);
+
+    setup.server.command::<u64>(&["CLIENT", "KILL", "TYPE", "normal"]);
+    // This request may still use the closed connection.
+    _ = register(&setup.registry, HOUR).await;
+    setup.register_until(HOUR, || setup.proxy.requests() >= requests + 20).await;
+    assert_eq!(setup.proxy.connections(), connections + 1, "only the vote may connect");
+}
+
+#[tokio::test]
+async fn a_reply_does_not_wait_for_a_frozen_sentinel_if_the_majority_answers() {
+    let setup = Setup::connected().await;
+    setup.sentinels[1].suspend();
+    // A wait for the frozen sentinel would delay every reply by 200 ms. A busy machine delays only
+    // some.
+    let quick_reply = async {
+        loop {
+            let start = Instant::now();
+            register(&setup.registry, HOUR).await.unwrap();
+            if start.elapsed() < Duration::from_millis(150) {
+                break;
+            }
+        }
+    };
+    timeout(LIMIT / 3, quick_reply).await.expect("some reply must be quick");
+}
+
+#[tokio::test]
+async fn a_reply_waits_for_silent_sentinels_as_long_as_its_own_groups_interval_allows() {
+    let setup = Setup::connected().await;
+    setup.sentinels.iter().for_each(Sentinel::suspend);
+    let time_for = async |interval| {
+        let start = Instant::now();
+        register(&setup.registry, interval).await.unwrap();
+        start.elapsed()
+    };
+    assert!(time_for(HOUR).await >= Duration::from_millis(200));
+    let quick_reply = async { while time_for(SHORT).await > Duration::from_millis(150) {} };
+    timeout(LIMIT / 3, quick_reply).await.expect("some reply must be quick");
+}
+
+#[tokio::test]
+async fn a_silent_link_is_replaced_after_four_intervals() {
+    let setup = Setup::connected().await;
+    // First an open connection is silent, and then the attempt that replaces it.
+    setup.proxy.silence_new(true);
+    let (start, connections) = (Instant::now(), setup.proxy.connections());
+    setup.register_until(HOUR, || start.elapsed() > SHORT).await;
+    let start = Instant::now();
+    setup.proxy.silence();
+    setup.register_until(SHORT, || setup.proxy.connections() >= connections + 2).await;
+    assert!(start.elapsed() >= 7 * SHORT, "{:?}", start.elapsed());
+}
+
+#[tokio::test]
+async fn a_sentinel_that_refuses_gets_one_attempt_in_each_interval() {
+    let setup = Setup::connected().await;
+    let connections = setup.proxy.connections();
+    setup.sentinels[0].command(&["SENTINEL", "REMOVE", "primary"]);
+    let start = Instant::now();
+    setup.register_until(SHORT, || setup.proxy.connections() >= connections + 6).await;
+    assert!(start.elapsed() >= 5 * SHORT, "{:?}", start.elapsed());
+}
+
+/// What a stand-in for a slow sentinel has seen.
+#[derive(Default)]
+struct Seen {
+    connections: AtomicU32,
+    /// The most commands on one connection.
+    commands: AtomicU32,
+}
+
+/// Starts a stand-in for a distant sentinel in epoch 0, which delays each answer. Returns its port.
+fn slow_sentinel(delay: Duration, seen: Arc<Seen>) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    thread::spawn(move || {
+        for stream in listener.incoming().map_while(Result::ok) {
+            let seen = Arc::clone(&seen);
+            seen.connections.fetch_add(1, Ordering::SeqCst);
+            thread::spawn(move || {
+                let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+                for (count, _) in (1..).zip(lines.filter(|line| line.starts_with('*'))) {
+                    thread::sleep(delay);
+                    _ = (&stream).write_all(b"*0\r\n");
+                    seen.commands.fetch_max(count, Ordering::SeqCst);
+                }
+            });
+        }
+    });
+    port
+}
+
+#[tokio::test]
+#[ignore = "long run in real time"]
+async fn a_sentinel_that_is_always_too_late_finishes_its_handshake_and_keeps_its_connection() {
+    const INTERVAL: Duration = Duration::from_secs(1);
+    let server = RedisServer::start();
+    let sentinels = sentinels::<2>(&server, 0);
+    for sentinel in &sentinels {
+        sentinel.command(&["ACL", "SETUSER", "default", ">sesame"]);
+    }
+    let seen = Arc::new(Seen::default());
+    let slow = slow_sentinel(INTERVAL / 2, Arc::clone(&seen));
+    let url = url_of(&sentinels).replace("//", &format!("//127.0.0.1:{slow},"));
+    let registry = unconnected(&format!("{url}?sentinel_password=sesame"));
+
+    // Each request advances the handshake by one round trip, so the handshake takes more than four
+    // intervals.
+    for _ in 0..6 {
+        register(&registry, INTERVAL).await.unwrap();
+        sleep(INTERVAL * 5 / 2).await;
+    }
+    assert_eq!(
+        seen.connections.load(Ordering::SeqCst),
+        2,
+        "only the vote and the link may connect"
+    );
+    assert!(seen.commands.load(Ordering::SeqCst) >= 4, "the link must get past its handshake");
+}

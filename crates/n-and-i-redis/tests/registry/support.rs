@@ -1,0 +1,46 @@
+//! Registrations made by hand, and sentinels that never fail over by themselves.
+
+use std::time::Duration;
+
+use n_and_i::{Config, PairStore, RegistrationError, Request, Stamp};
+use n_and_i_redis::{Locator, RedisRegistry};
+use n_and_i_test_support::{RedisServer, Sentinel};
+
+/// An interval so long that no limit which depends on it is reached by chance.
+pub(crate) const HOUR: Duration = Duration::from_secs(3_600);
+
+/// Returns a registry that has not contacted anybody yet.
+pub(crate) fn unconnected(url: &str) -> RedisRegistry {
+    RedisRegistry::from_locator(Locator::new(url).unwrap())
+}
+
+/// Sends one registration for a group with this interval.
+pub(crate) async fn register(
+    registry: &RedisRegistry,
+    interval: Duration,
+) -> Result<(), RegistrationError> {
+    let config = Config::new(format!("every-{}-ms", interval.as_millis()), interval).unwrap();
+    registry.register(Request::new(config.group(), Stamp::from_u128(1), None)).await.map(drop)
+}
+
+/// Returns the settings of a sentinel that starts in this epoch, and stays in it.
+pub(crate) fn in_epoch(epoch: u64) -> String {
+    // A sentinel that suspects its server would attempt a failover.
+    format!(
+        "sentinel down-after-milliseconds primary 600000\nsentinel config-epoch primary {epoch}"
+    )
+}
+
+/// Starts sentinels that name `server` in this epoch.
+pub(crate) fn sentinels<const N: usize>(server: &RedisServer, epoch: u64) -> [Sentinel; N] {
+    [(); N].map(|()| Sentinel::watching(server.port(), &in_epoch(epoch)))
+}
+
+pub(crate) fn url_of(sentinels: &[Sentinel]) -> String {
+    Sentinel::url_of(&Vec::from_iter(sentinels))
+}
+
+/// Returns how many registrations the server has counted.
+pub(crate) fn counted(server: &RedisServer) -> u64 {
+    server.calls("incr")
+}
