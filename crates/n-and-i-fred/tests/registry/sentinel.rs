@@ -1,12 +1,127 @@
-//! The primary that sentinels name.
+//! The primary that sentinels name. `tests/redis-clients` takes whole groups through failovers.
 
 use std::time::Duration;
 
-use n_and_i_test_support::{SentinelSetup, eventually};
+use fred::prelude::{Builder, ClientLike, ReconnectPolicy};
+use n_and_i::partitions::{self, Says, ViewRequest};
+use n_and_i::{
+    HandOff, IdempotencyKey, LeaseStore, Left, Pair, PairStore, Place, RegistrationError, Request,
+    ServerTime, Share, Stamp, WorkerId,
+};
+use n_and_i_fred::FredRegistry;
+use n_and_i_test_support::{FaultProxy, RedisServer, Sentinel, SentinelSetup, eventually};
 use tokio::runtime::Handle;
 use tokio::task::block_in_place;
 
-use crate::support::{builder_at, connected, counted, group, recovers};
+use crate::support::{
+    builder_at, connected, counted, group, protected_primary, recovers, register,
+};
+
+const MINUTE: Duration = Duration::from_secs(60);
+const WORKER: WorkerId = WorkerId::from_u128(1);
+
+/// Starts a sentinel that names this port, and returns a builder of its clients.
+fn through_sentinel(port: u16) -> (Sentinel, Builder) {
+    let sentinel = Sentinel::watching(port, "sentinel down-after-milliseconds primary 600000");
+    let url = format!("redis-sentinel://{}?sentinelServiceName=primary", sentinel.address());
+    (sentinel, builder_at(&url))
+}
+
+/// Returns a departure that the script refuses, because it was never announced.
+fn any_departure() -> Left {
+    let pair = Pair::new(0, 1).unwrap();
+    let (stamp, share) = (Stamp::from_u128(1), Share::new(pair, pair));
+    let place = Place { interval: 2, stamp, index: 0, replicas: 1, share, stage: 1 };
+    let announced = ServerTime::from_micros(1);
+    Left { place, announced, between: [announced; 2] }
+}
+
+fn assert_refused(error: &RegistrationError) {
+    assert!(matches!(error, RegistrationError::Configuration(_)), "{error:?}");
+    for remedy in ["min-replicas-to-write", "two replicas", "RedisRegistry::connect"] {
+        assert!(error.to_string().contains(remedy), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn no_request_for_tasks_is_sent_to_a_primary_without_min_replicas_to_write() {
+    let server = RedisServer::start();
+    let (_sentinel, builder) = through_sentinel(server.port());
+    let (client, shared) = connected(&builder).await;
+    let pairs = group(MINUTE);
+    let partitions = group(MINUTE).with_partitions(4).unwrap();
+    for registry in [shared, FredRegistry::dedicated(client).unwrap()] {
+        assert_refused(&register(&registry, &pairs).await.unwrap_err());
+        let request = partitions::Request::new(WORKER, Says::Stays);
+        assert_refused(&registry.execute(partitions.group(), request).await.unwrap_err());
+        let announced = registry.hand_off(pairs.group(), WORKER, HandOff::Announce).await;
+        assert_refused(&announced.unwrap_err());
+    }
+    assert_eq!((server.calls("evalsha"), server.command::<u64>(&["DBSIZE"])), (0, 0));
+}
+
+#[tokio::test]
+async fn views_and_releases_need_no_min_replicas_to_write() {
+    let server = RedisServer::start();
+    let (_sentinel, builder) = through_sentinel(server.port());
+    let (_client, registry) = connected(&builder).await;
+    let partitions = group(MINUTE).with_partitions(4).unwrap();
+    registry.execute_view(partitions.group(), ViewRequest::Read).await.unwrap();
+
+    let calls = server.calls("evalsha");
+    registry.release(group(MINUTE).group(), WORKER, any_departure()).await;
+    assert_eq!(server.calls("evalsha"), calls + 1);
+}
+
+#[tokio::test]
+async fn both_settings_are_checked_for_each_request_on_an_open_connection() {
+    let (server, _replica) = protected_primary();
+    let (_sentinel, builder) = through_sentinel(server.port());
+    let (_client, registry) = connected(&builder).await;
+    register(&registry, &group(MINUTE)).await.unwrap();
+    for (setting, value) in [("min-replicas-to-write", "1"), ("min-replicas-max-lag", "600")] {
+        server.command::<()>(&["CONFIG", "SET", setting, "0"]);
+        assert_refused(&register(&registry, &group(MINUTE)).await.unwrap_err());
+        server.command::<()>(&["CONFIG", "SET", setting, value]);
+        register(&registry, &group(MINUTE)).await.unwrap();
+    }
+    assert_eq!(counted(&server), 3);
+}
+
+#[tokio::test]
+async fn a_temporary_client_checks_the_setting_too() {
+    let (server, _replica) = protected_primary();
+    let proxy = FaultProxy::start(server.port());
+    let (_sentinel, mut builder) = through_sentinel(proxy.port());
+    builder.set_policy(ReconnectPolicy::new_constant(0, 3_600_000));
+    let (_client, registry) = connected(&builder).await;
+    let config = group(MINUTE);
+    register(&registry, &config).await.unwrap();
+    proxy.lose_requests(1);
+    register(&registry, &config).await.unwrap_err();
+
+    server.command::<()>(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    let request = Request::new(config.group(), Stamp::from_u128(2), None);
+    let request = request.with_idempotency_key(IdempotencyKey::from_u128(2));
+    assert_refused(&registry.register(request).await.unwrap_err());
+}
+
+#[tokio::test]
+async fn a_denied_info_and_a_replica_are_reported_by_the_requests_own_script() {
+    let (server, other) = (RedisServer::start(), RedisServer::start());
+    let (_sentinel, builder) = through_sentinel(server.port());
+    let (client, registry) = connected(&builder).await;
+
+    server.command::<()>(&["ACL", "SETUSER", "default", "-info"]);
+    let error = register(&registry, &group(MINUTE)).await.unwrap_err().to_string();
+    assert!(error.to_lowercase().contains("info") && !error.contains("min-replicas"), "{error}");
+
+    server.command::<()>(&["ACL", "SETUSER", "default", "+info"]);
+    server.command::<()>(&["REPLICAOF", "127.0.0.1", &other.port().to_string()]);
+    assert!(client.is_connected());
+    let error = register(&registry, &group(MINUTE)).await.unwrap_err().to_string();
+    assert!(error.contains("READONLY"), "{error}");
+}
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "real fault scenario"]

@@ -8,7 +8,7 @@ use fred::prelude::{Builder, ClientLike, ReconnectPolicy};
 use fred::types::config::Config as FredConfig;
 use n_and_i::{Config, PairStore, Registered, RegistrationError, Request, ServerTime, Stamp};
 use n_and_i_fred::FredRegistry;
-use n_and_i_test_support::{RedisServer, eventually_async};
+use n_and_i_test_support::{RedisServer, eventually, eventually_async};
 
 /// How long the clients of the tests wait before they connect again.
 pub(crate) const RECONNECT_DELAY: u32 = 20;
@@ -31,6 +31,16 @@ pub(crate) async fn connected(builder: &Builder) -> (Client, FredRegistry) {
     let client = builder.build().unwrap();
     client.init().await.unwrap();
     (client.clone(), FredRegistry::new(client).unwrap())
+}
+
+/// A primary with `min-replicas-to-write`, and the replica that lets it write.
+pub(crate) fn protected_primary() -> (RedisServer, RedisServer) {
+    let options = ["--min-replicas-to-write", "1", "--repl-diskless-sync-delay", "0"];
+    let primary = RedisServer::start_with(&options);
+    let port = primary.port().to_string();
+    let replica = RedisServer::start_with(&["--replicaof", "127.0.0.1", &port]);
+    eventually("the primary may write", || primary.try_command::<()>(&["DEL", "probe"]).ok());
+    (primary, replica)
 }
 
 /// A group of this interval, named `by-hand`.
