@@ -1,4 +1,4 @@
-//! The rules for a Redis URL that both Redis adapters follow, whichever client parses the URL.
+//! The rules by which both Redis adapters check a URL and connect to it, whatever their client.
 //!
 //! This module is public only for those adapters, and is not a stable API.
 //!
@@ -15,6 +15,8 @@
 mod escaping;
 pub mod misplaced_password;
 mod parameters;
+pub mod startup;
+pub mod transient;
 
 use std::borrow::Cow;
 

@@ -5,11 +5,11 @@ use std::ops::Range;
 
 use libtest_mimic::Trial;
 use n_and_i::Config;
+use n_and_i_fred::FredRegistry;
 use n_and_i_test_support::{SentinelSetup, Sharing, eventually};
 
-use crate::endpoint::{Address, Endpoint};
+use crate::registry::AnyRegistry;
 use crate::scenario;
-use crate::subject::Client;
 use crate::workforce::{Workforce, pairs, partitions};
 
 /// What happens to the sentinels while the first worker runs.
@@ -134,9 +134,10 @@ fn set_min_replicas(setup: &SentinelSetup, servers: Range<usize>, value: &str) {
 }
 
 fn join_with_fred<S: Sharing>(group: &mut Workforce<S>, setup: &SentinelSetup) -> usize {
-    let endpoint = Endpoint::at(Address::Sentinels(setup.urls(), setup.name()));
-    let registry = group.executor.run(async move { Client::FredOne.connect(&endpoint) });
-    group.join(&registry)
+    let first = setup.urls()[0].replace("redis://", "redis-sentinel://");
+    let url = format!("{first}?sentinelServiceName={}", setup.name());
+    let registry = group.executor.run(FredRegistry::connect(url)).expect("a good URL");
+    group.join(&AnyRegistry::new(registry))
 }
 
 /// Waits until the worker owns nothing, and names the missing setting as the cause.

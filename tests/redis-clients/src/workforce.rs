@@ -1,4 +1,4 @@
-//! A group of workers on Tokio, each of which may have a registry of its own.
+//! A group of workers, each of which may have a registry of its own.
 
 use std::ops::Deref;
 use std::time::Duration;
@@ -34,12 +34,17 @@ pub(crate) struct Workforce<S: Sharing> {
 }
 
 impl<S: Sharing> Workforce<S> {
+    /// Creates an empty group on Tokio.
     pub(crate) fn of(config: &Config<S>) -> Self {
+        Self::on(Runtime::Tokio, config)
+    }
+
+    pub(crate) fn on(runtime: Runtime, config: &Config<S>) -> Self {
         Self {
             members: Members::of(config),
             config: config.clone(),
             workers: Vec::new(),
-            executor: Executor::start(Runtime::Tokio),
+            executor: Executor::start(runtime),
         }
     }
 
