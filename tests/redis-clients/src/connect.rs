@@ -1,5 +1,6 @@
 //! `RedisRegistry::connect` and `FredRegistry::connect`, which must behave alike.
 
+mod hand_off;
 mod parameters;
 mod startup;
 
@@ -38,8 +39,8 @@ type Outcome = Result<AnyRegistry, (Kind, String)>;
 pub(crate) fn trials() -> Vec<Trial> {
     let mut trials = Vec::new();
     for adapter in [Adapter::Redis, Adapter::Fred] {
-        // No rule for parameters depends on the runtime.
-        let all = [parameters::TESTS, startup::TESTS].concat();
+        // Only the start and the end of a connection depend on the runtime.
+        let all = [parameters::TESTS, startup::TESTS, hand_off::TESTS].concat();
         let runtimes = [
             (Runtime::Tokio, &*all),
             (Runtime::Smol, startup::TESTS),
