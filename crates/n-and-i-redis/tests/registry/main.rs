@@ -2,6 +2,7 @@
 
 mod damaged_urls;
 mod epochs;
+mod quoted_passwords;
 mod sentinel_links;
 mod size;
 mod smol;
