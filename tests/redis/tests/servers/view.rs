@@ -305,10 +305,12 @@ async fn a_stale_placement_plan_does_not_keep_the_view_from_marking_a_worker_sil
 }
 
 #[tokio::test]
-async fn a_group_with_pairs_has_no_view() {
+async fn a_group_with_pairs_is_told_from_a_missing_group() {
     let server = RedisServer::start();
     let registry = RedisRegistry::from_client(server.client());
-    super::register(&registry).await.unwrap();
     let pairs = super::group("by-hand", Duration::from_secs(30), None);
-    assert_eq!(registry.execute_view(&pairs, ViewRequest::Read).await.unwrap(), ViewReply::NoGroup);
+    let read = async || registry.execute_view(&pairs, ViewRequest::Read).await.unwrap();
+    assert_eq!(read().await, ViewReply::NoGroup);
+    super::register(&registry).await.unwrap();
+    assert_eq!(read().await, ViewReply::Pairs);
 }
