@@ -53,6 +53,17 @@ impl Version {
         let position = CURRENT_HASHES.iter().position(|hash| *hash == call.script.sha1).unwrap();
         SCRIPTS[position].0
     }
+
+    /// Returns the call with the arguments that this version sends. The last release sends the whole
+    /// key of a receipt, and not only the idempotency key.
+    pub(crate) fn adapt(self, call: &Call) -> Call {
+        let mut call = call.clone();
+        let is_previous_registration = self == Self::Previous && self.script(&call) == SCRIPTS[0].0;
+        if is_previous_registration && let Some(id) = call.arguments.get_mut(3) {
+            *id = format!("{}receipt:{id}", call.key.strip_suffix("guard").unwrap());
+        }
+        call
+    }
 }
 
 /// Returns the calls in the order of [`SCRIPTS`].

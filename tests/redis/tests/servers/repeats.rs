@@ -40,7 +40,7 @@ impl OpenInterval {
     fn run(&self, version: Version, call: &Call) -> Result<Reply, RegistrationError> {
         let url = format!("redis://worker:password@127.0.0.1:{}", self.server.port());
         let mut connection = redis::Client::open(url).unwrap().get_connection().unwrap();
-        let command = eval_command(version.script(call), call);
+        let command = eval_command(version.script(call), &version.adapt(call));
         let answer = echoes::query(command, &mut connection).unwrap();
         Ok(scripts::parse(&self.group, &answer)?.reply)
     }
@@ -114,6 +114,22 @@ fn previous_and_current_scripts_read_each_others_idempotency_records() {
         assert_eq!([repeat(&open, 1).index, repeat(&open, 2).index], [0, 1]);
         assert_eq!(open.count(&firsts[0]), 2);
     }
+}
+
+/// Such a client or proxy changes the keys that a command declares, but not its arguments.
+#[test]
+fn a_repeat_is_recognized_behind_a_client_that_prefixes_keys() {
+    let open = OpenInterval::new();
+    open.server.command::<()>(&["ACL", "SETUSER", "worker", "resetkeys", "~tenant:*"]);
+    let register = |key| {
+        let request = open.request(None).with_idempotency_key(IdempotencyKey::from_u128(key));
+        let mut call = Call::register(&request);
+        call.key.insert_str(0, "tenant:");
+        open.run(Version::Current, &call).unwrap().index
+    };
+    assert_eq!([1, 2, 1, 2].map(register), [0, 1, 0, 1]);
+    let receipts: Vec<String> = open.server.command(&["KEYS", "tenant:{repeats}:receipt:*"]);
+    assert_eq!(receipts.len(), 2, "{receipts:?}");
 }
 
 #[test]
