@@ -97,5 +97,5 @@ async fn a_key_of_any_sign_and_size_runs_only_in_the_partition_of_its_remainder(
     let partitions = [1, 5, 0, 0, 4].map(|partition| vec![partition]);
     assert_eq!(started.take(), keys.into_iter().zip(partitions).collect());
     let error = &log.find("task failed").unwrap().fields["error"];
-    assert!(error.contains("with `abs(key % 7)` among this worker's partitions"), "{error}");
+    assert!(error.contains("`hash % 7`, is one of its partitions"), "{error}");
 }
