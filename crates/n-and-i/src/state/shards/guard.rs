@@ -89,6 +89,7 @@ impl<S> Shard<S> {
     /// Call this for every key other than the one that the guard was obtained for, such as a key in
     /// a request's body. Otherwise the handler may write to a key that another worker owns, and do
     /// so with the wrong partition's fencing token.
+    #[must_use]
     pub fn owns<Kind>(&self, key: &(impl Key<Kind> + ?Sized)) -> bool {
         let partition = &self.tenure.partition;
         key.partition_among(partition.count()) == partition.number()
