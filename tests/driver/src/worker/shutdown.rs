@@ -42,6 +42,19 @@ async fn shutdown_can_be_repeated_and_combined_with_a_signal() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn one_stop_beside_a_signal_is_not_forced() {
+    let both = |handle: &Handle, signal: oneshot::Sender<()>| {
+        signal.send(()).unwrap();
+        let handle = handle.clone();
+        tokio::spawn(async move {
+            sleep(Duration::from_millis(1)).await;
+            handle.stop();
+        });
+    };
+    assert_eq!(handed_over(both).await, 4);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_second_stop_is_forced_and_a_shutdown_does_not_undo_that() {
     let forced = |handle: &Handle, _signal| {
         handle.stop();
