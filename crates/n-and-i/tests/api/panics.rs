@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
-use n_and_i::{Instant, Runtime, discover};
+use futures_lite::StreamExt;
+use futures_lite::future::block_on;
+use n_and_i::{Instant, Reason, Runtime, discover};
 use n_and_i_test_support::manual::{Driver, INTERVAL, Loop, Time, partitioned, start, start_with};
 use n_and_i_test_support::{Fault, Log, Server};
 
@@ -65,7 +67,7 @@ fn a_clock_that_keeps_panicking_does_not_abort_the_process() {
 }
 
 #[test]
-fn a_loop_over_next_can_tell_a_panic_from_a_shutdown() {
+fn a_loop_over_next_ends_after_a_shutdown_and_panics_after_a_panic() {
     for panics in [false, true] {
         let (time, registry, mut driver, mut peers) = start();
         assert!(!peers.has_panicked());
@@ -79,9 +81,23 @@ fn a_loop_over_next_can_tell_a_panic_from_a_shutdown() {
         assert_eq!(outcome.is_err(), panics);
 
         let read_to_end = async { while peers.next().await.is_some() {} };
-        assert!(pin!(read_to_end).poll(&mut Context::from_waker(Waker::noop())).is_ready());
+        let read = catch_unwind(AssertUnwindSafe(|| block_on(read_to_end)));
+        assert_eq!(read.is_err(), panics);
         assert_eq!(peers.has_panicked(), panics);
     }
+}
+
+#[test]
+fn next_delivers_the_end_of_the_lease_before_it_panics() {
+    let (_time, registry, mut driver, mut peers) = start();
+    driver.run(3 * INTERVAL);
+    assert!(block_on(peers.next()).unwrap().lease().is_some());
+    registry.plan([Fault::Panic]);
+    catch_unwind(AssertUnwindSafe(|| driver.run(2 * INTERVAL))).expect_err("the driver panics");
+
+    assert_eq!(block_on(peers.next()).unwrap().reason(), Some(Reason::Stopped));
+    let read = catch_unwind(AssertUnwindSafe(|| block_on(StreamExt::next(&mut peers))));
+    assert_eq!(read.unwrap_err().downcast_ref(), Some(&"the driver of this worker panicked"));
 }
 
 #[test]
