@@ -31,6 +31,7 @@ impl Pair {
     }
 
     /// Whether the task with this number belongs to the pair: `task_id % n == i`.
+    #[must_use]
     pub const fn owns(self, task_id: u64) -> bool {
         task_id % self.n.get() as u64 == self.i as u64
     }
@@ -82,6 +83,7 @@ impl Share {
 
     /// Returns whether the task with this number belongs to both pairs. Unlike
     /// [`pair`](Share::pair), this also works during a rebalance.
+    #[must_use]
     pub const fn owns(self, task_id: u64) -> bool {
         let [pair, previous] = self.pairs;
         pair.owns(task_id) && previous.owns(task_id)
