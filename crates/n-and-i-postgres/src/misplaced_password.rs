@@ -10,7 +10,7 @@ use std::fmt;
 
 use percent_encoding::percent_decode_str;
 use sqlx::error::{DatabaseError, ErrorKind};
-use sqlx::postgres::PgConnectOptions;
+use sqlx::postgres::{PgConnectOptions, PgDatabaseError};
 use sqlx::{ConnectOptions, Error};
 
 /// Names the mistake and its remedy.
@@ -57,6 +57,9 @@ pub(crate) fn may_be_in_address(options: &PgConnectOptions) -> bool {
 /// Hides a password that the server's error quotes, and names the mistake.
 pub(crate) fn hide_in_reply(error: Error) -> Error {
     let Error::Database(reply) = error else { return error };
+    if reply.try_downcast_ref::<Redacted>().is_some() {
+        return Error::Database(reply);
+    }
     let Some(shown) = before_password(reply.message()) else { return Error::Database(reply) };
     // For a message such as `database "..." does not exist`, keep the text from the closing quote
     // on. If the name is not in quotes, drop the rest of the message, because nothing shows where
@@ -71,8 +74,17 @@ pub(crate) fn hide_in_reply(error: Error) -> Error {
     Error::Database(Box::new(Redacted { message, reply }))
 }
 
-/// A database error whose message is replaced by one without the password. Downcasting still yields
-/// the original error.
+/// Returns the server's reply as it was sent, even if [`hide_in_reply`] has hidden a password in it.
+/// Use it to classify the error, and never show its message.
+pub(crate) fn original_reply(error: &dyn DatabaseError) -> Option<&PgDatabaseError> {
+    match error.try_downcast_ref::<Redacted>() {
+        Some(redacted) => redacted.reply.try_downcast_ref(),
+        None => error.try_downcast_ref(),
+    }
+}
+
+/// A database error whose message is replaced by one without the password. Neither a downcast nor
+/// the chain of sources leads to the original error.
 #[derive(thiserror::Error)]
 #[error("{message}")]
 struct Redacted {
@@ -100,14 +112,14 @@ impl DatabaseError for Redacted {
     }
 
     fn as_error(&self) -> &(dyn StdError + Send + Sync + 'static) {
-        self.reply.as_error()
+        self
     }
 
     fn as_error_mut(&mut self) -> &mut (dyn StdError + Send + Sync + 'static) {
-        self.reply.as_error_mut()
+        self
     }
 
     fn into_error(self: Box<Self>) -> Box<dyn StdError + Send + Sync + 'static> {
-        self.reply.into_error()
+        self
     }
 }
