@@ -26,7 +26,7 @@ use crate::body::Body;
 /// | [`TimedOut`](Self::TimedOut) | `DEADLINE_EXCEEDED` |
 /// | [`Broken`](Self::Broken) | `UNKNOWN` |
 /// | [`RequestBody`](Self::RequestBody) | `INTERNAL` |
-/// | [`Lookup`](Self::Lookup), if the key is a negative integer that maps to no partition | `INVALID_ARGUMENT` |
+/// | [`Lookup`](Self::Lookup), if your own `Key` implementation maps the key to no partition | `INVALID_ARGUMENT` |
 /// | any other, all of which mean that the call did not run | `UNAVAILABLE` |
 ///
 /// A caller cannot conclude from `UNAVAILABLE` alone that its call did not run. The caller's own
@@ -84,7 +84,7 @@ pub enum ForwardError {
     ///
     /// The status depends on the cause:
     ///
-    /// - 400 if the key is a negative integer that maps to no partition.
+    /// - 400 if your own `Key` implementation maps the key to no partition.
     /// - 503 if the worker has stopped.
     /// - 500 if the group or its registry does not support owner lookups.
     #[error(transparent)]

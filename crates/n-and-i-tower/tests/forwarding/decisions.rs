@@ -14,7 +14,7 @@ use n_and_i_tower::{Body, ForwardError, ForwardLayer};
 use tokio::time::{Instant, sleep};
 use tower::{Layer, ServiceExt, service_fn};
 
-use crate::group::{Group, hand_over, key_of, layer, status_and_text};
+use crate::group::{Group, OutOfRange, hand_over, key_of, layer, status_and_text};
 use crate::servers::never_local;
 use crate::transport::{send, sized};
 
@@ -62,6 +62,12 @@ async fn at_startup_only_requests_with_a_key_wait_for_an_owner() {
     assert_eq!(ask(&layer, "/health").await.1, r#"None b"abc""#);
     assert_eq!(start.elapsed(), Duration::ZERO);
     assert_eq!(ask(&layer, "/key").await.1, r#"Some("a:1") b"abc""#);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_negative_id_has_an_owner() {
+    let forward = ForwardLayer::new(Group::new().join_with_partitions("a:1", 4), |_| Some(-1));
+    assert_eq!(ask(&forward, "/key").await.1, r#"Some("a:1") b"abc""#);
 }
 
 #[tokio::test(start_paused = true)]
@@ -249,7 +255,7 @@ async fn error_responses_have_the_right_status_and_name_the_cause() {
     fails(ForwardLayer::new(pairs.handle(), key_of), 500, "with_partitions").await;
     let peers = n_and_i_tokio::discover(MemoryRegistry::new(), config.with_partitions(4).unwrap());
     let peers = peers.unwrap();
-    fails(ForwardLayer::new(peers.handle(), |_| Some(-1)), 400, "must not be negative").await;
+    fails(ForwardLayer::new(peers.handle(), |_| Some(OutOfRange)), 400, "is out of range").await;
     assert_eq!(start.elapsed(), Duration::ZERO);
 }
 

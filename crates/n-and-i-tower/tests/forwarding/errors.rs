@@ -18,7 +18,7 @@ use tower::{BoxError, Layer, ServiceExt, service_fn};
 
 use crate::bodies::{End, Script, receive};
 use crate::decisions::{ask, delivering};
-use crate::group::{Group, key_of, layer, status_and_text};
+use crate::group::{Group, OutOfRange, key_of, layer, status_and_text};
 use crate::replies::{Reply, replying, replying_after};
 use crate::servers::never_local;
 use crate::telemetry::reports::Reports;
@@ -60,7 +60,8 @@ async fn each_error_has_its_documented_status_grpc_code_and_outcome() {
     let (_owner, forward) = Group::with_owner("a:1").await;
     let forward = forward.with_timeout(2 * SECOND);
     let pairs = TestRegistry::new().discover(Config::new("pairs", SECOND).unwrap()).unwrap();
-    let negative = ForwardLayer::new(Group::new().join_with_partitions("a:1", 4), |_| Some(-1));
+    let out_of_range =
+        ForwardLayer::new(Group::new().join_with_partitions("a:1", 4), |_| Some(OutOfRange));
     let (refused, broken) = (reading_first(&forward, refusal), reading_first(&forward, || None));
     let unreachable = replying(&forward, Reply::ConnectError(ErrorKind::TimedOut));
     let bad_address = replying(&Group::with_owner("no-port").await.1, Reply::Answer);
@@ -88,7 +89,7 @@ async fn each_error_has_its_documented_status_grpc_code_and_outcome() {
         ("RequestBody", refused, cut_off, (400, "13", "invalid")),
         ("RequestBody", broken.clone(), small_cut_off, (400, "13", "invalid")),
         ("SlowRequestBody", broken, stalled, (408, "14", "invalid")),
-        ("Lookup(NoPartition", negative, whole, (400, "3", "invalid")),
+        ("Lookup(NoPartition", out_of_range, whole, (400, "3", "invalid")),
         (
             "Lookup(Pairs",
             ForwardLayer::new(pairs.handle(), key_of),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use http::request::Parts;
 use http::{Response, StatusCode};
 use http_body_util::BodyExt;
-use n_and_i::{BoxError, Config, Handle, Partitions, Peers, Registry, Shards};
+use n_and_i::{BoxError, Config, Handle, Key, Partitions, Peers, Registry, Shards};
 use n_and_i_tokio::{TestRegistry, Tokio, discover_on};
 use n_and_i_tower::ForwardLayer;
 use tokio::time::{Instant, sleep};
@@ -103,6 +103,15 @@ pub(crate) fn crash(worker: &Worker) {
 
 pub(crate) fn layer(worker: &Worker) -> ForwardLayer {
     ForwardLayer::new(worker.clone(), key_of)
+}
+
+/// A key that maps to no partition, which the built-in keys never do.
+pub(crate) struct OutOfRange;
+
+impl Key for OutOfRange {
+    fn partition_among(&self, _: i32) -> i32 {
+        -1
+    }
 }
 
 pub(crate) fn key_of(request: &Parts) -> Option<String> {
