@@ -94,7 +94,7 @@ fn a_rollout_replaces_both_pods_and_no_task_gets_two_owners() {
             let page = get(&new.metrics, "/metrics")?.body;
             let is_exported = page.contains("n_and_i_owned_ratio{group=\"feed-reader\"} 0.5\n")
                 && page.contains("n_and_i_lease_remaining_seconds_bucket");
-            (is_exported && new.process.says("WHERE id % 2 = ")).then_some(())
+            (is_exported && new.process.says("WHERE abs(id % 2) = ")).then_some(())
         });
     }
 }

@@ -109,9 +109,16 @@ fn with_pairs_owner_of_reports_the_index_of_the_owner() {
     let (code, text) = seen("4711");
     assert!(text.starts_with("worker 1 of 3 has the task with the number 4711. "), "{text}");
     assert_eq!(code, Some(0));
-    let (code, text) = seen("-1");
-    assert!(text.contains("tasks are numbered from 0 on"), "{text}");
-    assert_eq!(code, Some(1));
+    let indexes = |task| {
+        let answers = &report(&server.url(), &["--owner-of", task])["owner_of"]["answers"];
+        let answers = answers.as_array().unwrap().iter();
+        answers.map(|answer| json!([answer["by"], answer["index"]])).collect::<Value>()
+    };
+    // As PostgreSQL computes them: ('x' || left(md5('-4'), 7))::bit(28)::int % 3
+    assert_eq!(indexes("-4"), json!([["number", 1], ["name", 2]]));
+    assert_eq!(indexes("dev-00016"), json!([["name", 2]]));
+    let id = "67e55044-10b1-426f-9247-bb680e5fe030";
+    assert_eq!(indexes(id), json!([["name", 2], ["uuid", 1]]));
     write_group(&server, ["2", "3"]);
     let (code, text) = seen("4711");
     assert!(text.starts_with("cannot tell who has the task"), "{text}");
@@ -142,8 +149,6 @@ fn owner_of_explains_why_it_cannot_find_an_owner() {
     };
     refuses(&[], no_group_status, "there is no group \"x\"");
     refuses(&["--prefix", "prod:"], no_group_status, "there is no group \"prod:x\"");
-    write_group(&server, ["2", "2"]);
-    refuses(&[], error_status, "owner-of is \"dev-00017\", must be a whole number");
     server.kill();
     refuses(&[], error_status, "it is not known which worker has the task: Redis at 127.0.0.1:");
 }

@@ -147,8 +147,8 @@ fn the_owner_of_a_task_is_found_by_its_name_and_its_number() {
         let expected = "second has the task with the number 4710, in partition 2 of 4\n\
                         first has the task with the name \"4710\", in partition 0 of 4";
         assert_eq!((code, &*text), (Some(0), expected));
-        let (code, answers) = owners(&store, "-1");
-        assert_eq!((code, &answers[0]), (Some(1), &json!(["number", null, null])));
+        let (code, answers) = owners(&store, "-5");
+        assert_eq!((code, &answers[0]), (Some(0), &json!(["number", 1, "first"])));
         let id = "67e55044-10b1-426f-9247-bb680e5fe03d";
         let both = json!([["name", 0, "first"], ["uuid", 3, "second"]]);
         for spelling in [id.to_uppercase(), id.replace('-', "")] {
