@@ -40,14 +40,18 @@ fn start_until_a_job_hangs(command: &mut Command, redis: &RedisServer) -> Proces
 
 #[test]
 #[ignore = "real fault scenario"]
-fn with_pairs_the_second_signal_ends_the_process() {
+fn with_pairs_a_further_ctrl_c_ends_the_process() {
     let mut command = command_for(pairs_threads::run);
     let redis = RedisServer::start();
     let mut worker = start_until_a_job_hangs(&mut command, &redis);
     worker.signal(Signal::INT);
     eventually("it survives the first signal", || worker.says("SIGINT has arrived").then_some(()));
-    worker.signal(Signal::TERM);
-    assert_eq!(worker.end().code(), Some(128 + SIGTERM));
+    // The example ignores duplicates for a moment. A process takes signals until it is reaped.
+    for _ in 0..20 {
+        thread::sleep(Duration::from_millis(250));
+        worker.signal(Signal::INT);
+    }
+    assert_eq!(worker.end().code(), Some(128 + SIGINT));
 }
 
 /// This example installs no handler.
