@@ -4,13 +4,13 @@ mod echo;
 mod postgres;
 mod redis;
 mod server;
-mod setup;
 mod split_brain;
 mod trial;
 
 use std::time::Instant;
 
 use n_and_i::Config;
+use n_and_i_redis::certificate_remedy;
 
 use self::postgres::PostgresSource;
 use self::redis::RedisSource;
@@ -24,7 +24,6 @@ use crate::inspect::similar::similar;
 /// Polls a group and produces reports.
 #[derive(Debug)]
 pub(super) struct Inspector {
-    store: Store,
     source: Source,
     analyzer: Analyzer,
     start: Instant,
@@ -33,8 +32,7 @@ pub(super) struct Inspector {
 impl Inspector {
     pub(super) fn new(store: Store, config: Config, partitions: Option<i32>) -> Self {
         Self {
-            source: Source::new(store.clone()),
-            store,
+            source: Source::new(store),
             analyzer: Analyzer::new(config, partitions),
             start: Instant::now(),
         }
@@ -49,9 +47,7 @@ impl Inspector {
     }
 
     pub(super) async fn snapshot(&mut self) -> Report {
-        let mut report = self.source.snapshot(&mut self.analyzer).await;
-        // These come first, because a wrong URL may be the cause of the other findings.
-        report.findings.splice(..0, setup::ignored_parameters(&self.store));
+        let report = self.source.snapshot(&mut self.analyzer).await;
         Report { t_ms: self.start.elapsed().as_millis(), ..report }
     }
 
@@ -91,7 +87,7 @@ impl Source {
         match self {
             Self::Redis(redis) => {
                 redis.snapshot(analyzer, &mut report).await;
-                report.findings.iter_mut().for_each(setup::advise_on_certificate);
+                report.findings.iter_mut().for_each(advise_on_certificate);
             }
             Self::Postgres(postgres) => postgres.snapshot(analyzer, &mut report).await,
         }
@@ -107,10 +103,18 @@ impl Source {
     pub(super) async fn all_tags(&mut self) -> Result<Vec<String>, Finding> {
         match self {
             Self::Redis(redis) => redis.all_tags().await.map_err(|mut finding| {
-                setup::advise_on_certificate(&mut finding);
+                advise_on_certificate(&mut finding);
                 finding
             }),
             Self::Postgres(postgres) => postgres.all_tags().await,
         }
+    }
+}
+
+/// If the finding reports an error in a TLS certificate or file, replaces its general remedy for an
+/// unreachable Redis with one for that error.
+fn advise_on_certificate(finding: &mut Finding) {
+    if let Some(remedy) = certificate_remedy(&finding.problem) {
+        remedy.clone_into(&mut finding.remedy);
     }
 }
