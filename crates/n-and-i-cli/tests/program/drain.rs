@@ -179,7 +179,12 @@ fn a_drain_at_the_old_location_of_a_move_names_the_move_as_a_cause() {
     let servers = [RedisServer::start(), RedisServer::start()];
     let [old, new] = servers.each_ref().map(RedisServer::url);
     let options = ["--interval=3s", "--partitions=4", "--moved-from", &old, "--", "sleep", "600"];
-    let _worker = start(&new, "exec", &options);
+    let old_worker =
+        start(&old, "exec", &["--interval=1s", "--", "sh", "-c", "echo works; exec sleep 600"]);
+    old_worker.wait_for("works");
+    let worker = start(&new, "exec", &[&["-v"], &options[..]].concat());
+    worker.wait_for_error("waits for the old group to end");
+    drop(old_worker);
     let id = eventually("the worker guards the old location", || {
         let (_, output) = finish(start(&old, "drain", &["unknown"]));
         let (_, workers) = output.split_once("one of these:")?;

@@ -49,9 +49,6 @@ fn deploy(log: &TaskLog, old: [Program; 2], place: &[&str]) -> [Program; 2] {
     }
     stop(&mut second);
     settle(log);
-    for worker in &new {
-        assert!(!worker.stderr().iter().any(|line| line.contains("old group was not found")));
-    }
     new
 }
 

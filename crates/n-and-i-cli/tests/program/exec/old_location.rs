@@ -1,21 +1,26 @@
 //! How a worker is told where its group was.
 
 use n_and_i_lease_table_tests::damage::reveals;
-use n_and_i_test_support::{FaultProxy, RedisServer, TestDatabase, unique_name};
+use n_and_i_test_support::{FaultProxy, RedisServer, TestDatabase, eventually};
 
-use super::shell;
-use crate::child::{Program, program};
+use super::{shell, start_shell};
+use crate::child::{Program, json, program};
 
 const VARIABLE: &str = "N_AND_I_MOVED_FROM_URL";
+const WORKS: &str = "echo started; exec sleep 600";
 
 #[test]
 fn a_url_from_the_environment_reaches_neither_the_program_nor_the_output() {
     let (old, new) = (RedisServer::start(), RedisServer::start());
+    let old_worker = start_shell(&old, "1s", &["--partitions=1"], WORKS);
+    old_worker.wait_for("started");
     old.command::<()>(&["CONFIG", "SET", "requirepass", "hunter2"]);
     let url = old.url().replace("://", "://:hunter2@");
-    let options = ["-vvv", "--each", "--partitions=1", "--moved-from-name=y", "--restart=never"];
+    let options = ["-vvv", "--each", "--partitions=1", "--restart=never"];
     let mut worker =
         Program::run(shell(&new, "1s", &options, "env | grep N_AND_I").env(VARIABLE, &url));
+    worker.wait_for_error("waits for the old group to end");
+    drop(old_worker);
     let mut help = Program::run(program(&["exec", "--help"]).env(VARIABLE, &url));
     for (process, expected) in [(&mut worker, "old group has ended"), (&mut help, VARIABLE)] {
         assert!(process.end().success());
@@ -38,34 +43,56 @@ fn a_moved_from_url_that_reaches_the_same_server_does_not_block_the_worker() {
     let proxy = FaultProxy::start(server.port());
     let alias = format!("redis://127.0.0.1:{}", proxy.port());
     let workers = ["--partitions=4", "--prefix=pairs:"].map(|sharing| {
-        Program::run(&mut shell(
-            &server,
-            "1s",
-            &[sharing, "--moved-from", &alias],
-            "echo started; exec sleep 600",
-        ))
+        let old = start_shell(&server, "1s", &[sharing], WORKS);
+        old.wait_for("started");
+        (old, start_shell(&server, "1s", &[sharing, "--moved-from", &alias], WORKS))
     });
-    for worker in workers {
+    for (_old, worker) in workers {
         worker.wait_for_error("group has not moved");
         worker.wait_for("started");
     }
 }
 
 #[test]
-fn a_worker_warns_if_the_old_store_has_no_data_on_the_group() {
+fn a_worker_waits_unready_and_stores_nothing_if_the_old_store_has_no_such_group() {
     let (server, database) = (RedisServer::start(), TestDatabase::create());
-    for (kind, url) in [("redis", server.url()), ("postgres", database.url())] {
+    let directory = tempfile::tempdir().unwrap();
+    let ready = directory.path().join("ready");
+    for url in [server.url(), database.url()] {
         for sharing in ["--partitions=4", "--prefix=pairs:"] {
-            let name = unique_name("old");
-            let old = ["--moved-from", &url, "--moved-from-name", &name, "--moved-from-prefix=a:"];
+            let old = ["--moved-from", &url, "--moved-from-name=y", "--moved-from-prefix=a:"];
             let new = RedisServer::start();
-            let options = [&old[..], &[sharing]].concat();
-            let worker = Program::run(&mut shell(&new, "10s", &options, "true"));
-            let warning = worker.wait_for_error("old group was not found");
-            let place = format!(r#"registry="{kind}" old_name="{name}" old_prefix="a:""#);
-            for part in [&place, "second owner", "--moved-from-prefix"] {
-                assert!(warning.contains(part), "{warning}");
-            }
+            let options =
+                [&old[..], &[sharing, "-v", "--ready-file", ready.to_str().unwrap()]].concat();
+            let worker = start_shell(&new, "1s", &options, WORKS);
+            let error = worker.wait_for_error("finds no group");
+            assert!(error.contains("a:") && error.contains("--moved-from-prefix"), "{error}");
+            let calls = new.calls("evalsha");
+            eventually("it searches again", || (new.calls("evalsha") > calls + 1).then_some(()));
+            assert!(!ready.exists() && worker.stdout().is_empty());
+            assert_eq!([&server, &new].map(|redis| redis.command::<u64>(&["DBSIZE"])), [0, 0]);
         }
+    }
+}
+
+#[test]
+fn the_record_of_a_move_is_not_listed_as_a_group() {
+    let (old, new, database) = (RedisServer::start(), RedisServer::start(), TestDatabase::create());
+    let old_worker = start_shell(&old, "1s", &["--partitions=4"], WORKS);
+    old_worker.wait_for("started");
+    let places = [["--redis", &new.url()], ["--postgres", &database.url()]]
+        .map(|place| place.map(str::to_owned));
+    for [option, url] in &places {
+        let group = ["exec", "-v", "--name=x", "--interval=1s", "--partitions=4", option, url];
+        let worker =
+            Program::start(&[&group[..], &["--moved-from", &old.url(), "--", "true"]].concat());
+        worker.wait_for_error("waits for the old group to end");
+        let mut list = Program::start(&["inspect", "--list", "--json", option, url]);
+        list.end();
+        let listed = json(&list.stdout()[0]);
+        assert!(
+            listed["groups"].as_array().unwrap().iter().all(|group| group["group"] == "x"),
+            "{listed}"
+        );
     }
 }
