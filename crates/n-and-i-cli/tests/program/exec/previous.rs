@@ -143,6 +143,36 @@ fn on_postgres_a_previous_worker_joins_a_group_that_balances_by_load() {
     balance_drain_and_crash(&TestDatabase::create().url(), [Current, Previous]);
 }
 
+/// The previous release leaves no record of a move, so the current worker must find its guard.
+fn join_a_move(url: &str, sharing: &str) {
+    let old_server = RedisServer::start();
+    let mut group = Group::new(&old_server.url(), &["--interval", MEDIUM_INTERVAL, sharing]);
+    let old = group.start(Previous, &[]);
+    group.settle_evenly(&[&old]);
+
+    group.move_to(url);
+    let moved_from = ["--moved-from", &old_server.url()];
+    let first = group.start(Previous, &moved_from);
+    old.exec.signal(Signal::TERM);
+    group.settle_evenly(&[&first]);
+    let second = group.start(Current, &moved_from);
+    group.settle_evenly(&[&first, &second]);
+    first.exec.signal(Signal::TERM);
+    group.settle_evenly(&[&second]);
+}
+
+#[test]
+#[ignore = "needs the previous release"]
+fn with_pairs_a_current_worker_joins_a_move_that_the_previous_release_has_begun() {
+    join_a_move(&RedisServer::start().url(), WIDE_GAP);
+}
+
+#[test]
+#[ignore = "needs the previous release"]
+fn a_current_worker_joins_a_move_to_postgres_that_the_previous_release_has_begun() {
+    join_a_move(&TestDatabase::create().url(), PARTITIONS);
+}
+
 /// Users keep their copies of `run_tasks.py` and `run-tasks.mjs` when they upgrade the command.
 #[test]
 #[ignore = "needs the previous release"]

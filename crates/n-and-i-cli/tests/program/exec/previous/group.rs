@@ -65,13 +65,17 @@ pub(super) struct Run {
 
 impl Group {
     pub(super) fn new(url: &str, options: &[&str]) -> Self {
-        let store = if url.starts_with("postgres:") { "--postgres" } else { "--redis" };
         Self {
-            location: ["--name=x", store, url].map(str::to_owned).into(),
+            location: location(url),
             options: options.iter().map(|&option| option.to_owned()).collect(),
             directory: tempfile::tempdir().unwrap(),
             started: 0,
         }
+    }
+
+    /// Makes later workers use another store.
+    pub(super) fn move_to(&mut self, url: &str) {
+        self.location = location(url);
     }
 
     fn log(&self) -> PathBuf {
@@ -157,6 +161,11 @@ impl Group {
     pub(super) fn settle_evenly(&self, workers: &[&Worker]) {
         self.settle(workers, |counts| counts.iter().all(|&count| count == TASKS / workers.len()));
     }
+}
+
+fn location(url: &str) -> Vec<String> {
+    let store = if url.starts_with("postgres:") { "--postgres" } else { "--redis" };
+    ["--name=x", store, url].map(str::to_owned).into()
 }
 
 /// Returns the tasks of a pair such as `1/2`, or of partitions such as `0,3,4`.
