@@ -21,7 +21,7 @@ async fn main() -> Result<(), BoxError> {
 
 /// A real service would query its database here.
 async fn due_feeds(lease: &Lease) -> Result<Vec<(i64, String)>, BoxError> {
-    let ids = (0..6).filter(|id| id % lease.n() == lease.i());
+    let ids = (0..6).filter(|&id| lease.owns(id));
     Ok(ids.map(|id| (id, format!("https://example.com/{id}.xml"))).collect())
 }
 

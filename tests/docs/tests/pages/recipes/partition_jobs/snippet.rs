@@ -1,5 +1,5 @@
 const UNSENT: &str = "SELECT id FROM mail
-    WHERE id % 251 = ANY($1) AND NOT sent AND id <> ALL($2)
+    WHERE abs(id % 251) = ANY($1) AND NOT sent AND id <> ALL($2)
     ORDER BY tried NULLS FIRST, id LIMIT 100";
 
 async fn unsent(
