@@ -1,5 +1,5 @@
 //! A service that logs only with `env_logger`, and whose worker warns as soon as it starts.
-//! `.ci/outside` runs it with and without the dependency that the guide to pairs advises.
+//! `.ci/outside` runs it in a project whose other dependencies do not connect `tracing` to `log`.
 
 use std::future::pending;
 use std::pin::pin;
