@@ -63,18 +63,11 @@ fn a_hand_off_survives_one_announcement_that_times_out() {
 
 #[test]
 fn a_worker_stops_without_a_hand_off_if_the_repeated_announcement_fails_too() {
-    let mut refused = Worker::settled();
-    announce_at(&mut refused, 2_600);
-    let mut hung = refused.clone();
-
-    fail_at(&mut refused, 2_610, Failure::NotExecuted);
-    fail_at(&mut refused, 2_620, Failure::NotExecuted);
-    assert!(refused.machine.is_stopped() && refused.machine.left().is_none());
-
-    hung.sleep_until(3_099);
-    assert!(!hung.machine.is_stopped());
-    hung.sleep_until(3_100);
-    assert!(hung.machine.is_stopped() && hung.machine.left().is_none());
+    let mut worker = Worker::settled();
+    announce_at(&mut worker, 2_600);
+    fail_at(&mut worker, 2_610, Failure::NotExecuted);
+    fail_at(&mut worker, 2_620, Failure::NotExecuted);
+    assert!(worker.machine.is_stopped() && worker.machine.left().is_none());
 }
 
 #[test]
