@@ -95,9 +95,8 @@ impl Reply for () {}
 impl Reply for ViewReply {
     fn listed_workers(&self) -> u32 {
         let count = match self {
-            Self::View(view) => view.workers.len(),
-            // `Changes` lists workers too, but a pattern for it would not compile with 0.1.2.
-            other => format!("{other:?}").matches("WorkerView").count(),
+            Self::View(view) | Self::Changes { view, .. } => view.workers.len(),
+            _ => 0,
         };
         count.try_into().expect("a group is small")
     }
