@@ -1,6 +1,7 @@
 //! The registry's own connections: how many, how they are configured, and when they are replaced.
 
 mod abandoned;
+mod old_functions;
 mod replacement;
 
 use std::sync::Arc;
@@ -19,7 +20,6 @@ use tracing::instrument::WithSubscriber;
 
 use super::events::assert_documented;
 use super::owner::group;
-use super::schemas::{REVISION_1, REVISION_7};
 use super::{Database, ask, comes_true, execute, pool};
 
 /// A wait that ends before the registry's general timeout of 10 seconds.
@@ -211,41 +211,6 @@ async fn spare_and_view_connections_are_closed_after_a_minute_without_use() {
     };
     futures_lite::future::or(sessions_fall_to(1, &admin), renewals).await;
     assert!(started.elapsed() >= Duration::from_mins(1), "closed after {:?}", started.elapsed());
-}
-
-#[tokio::test]
-async fn old_functions_that_a_restore_brings_back_are_upgraded_again() {
-    let (_database, _proxy, pool) = proxied_pool_of(1);
-    let mut client = Client::connect(&pool).await;
-    let source = "SELECT md5(prosrc) FROM pg_proc WHERE proname = 'lease_1'";
-    let current = ask(&pool, source).await;
-    // Revision 1 lacks a function that the request calls. Revision 7 answers the request.
-    for schema in [REVISION_1, REVISION_7] {
-        let restore = format!("DROP SCHEMA n_and_i CASCADE; {schema}");
-        execute(&pool, &restore).await;
-        client.renew().await.unwrap();
-        assert_eq!(ask(&pool, source).await, current);
-
-        // After a long outage, a worker has forgotten its era.
-        execute(&pool, &restore).await;
-        client.request.era = None;
-        client.request.elapsed = Some((1, client.interval * 10));
-        client.renew().await.unwrap();
-        assert_eq!(ask(&pool, source).await, current);
-    }
-}
-
-#[tokio::test]
-async fn a_slow_upgrade_after_a_restore_does_not_hold_up_the_answer() {
-    let database = Database::new();
-    let pool = database.pool(1);
-    let mut client = Client::with_interval(&pool, Duration::from_secs(1)).await;
-    let slow_ddl = "CREATE FUNCTION stall() RETURNS event_trigger LANGUAGE plpgsql
-            AS 'BEGIN PERFORM pg_sleep(60); END';
-        CREATE EVENT TRIGGER stall ON ddl_command_start EXECUTE FUNCTION stall()";
-    execute(&pool, &format!("DROP SCHEMA n_and_i CASCADE; {REVISION_7}; {slow_ddl}")).await;
-    timeout(BEFORE_GENERAL_TIMEOUT, client.renew()).await.unwrap().unwrap();
-    database.end_sessions().await;
 }
 
 #[tokio::test]

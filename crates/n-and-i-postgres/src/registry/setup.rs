@@ -57,7 +57,7 @@ pub(super) async fn inspect(connection: &mut PgConnection) -> Result<bool, Conne
 }
 
 /// Upgrades the functions if they have an older revision.
-pub(super) async fn upgrade(connection: &mut PgConnection) -> Result<(), ConnectError> {
+async fn upgrade(connection: &mut PgConnection) -> Result<(), ConnectError> {
     let outdated = schema::outdated_revision(connection).await.map_err(ConnectError::refused)?;
     let Some(revision) = outdated else { return Ok(()) };
     schema::upgrade(connection).await.map_err(|source| ConnectError::outdated(revision, source))
@@ -65,16 +65,18 @@ pub(super) async fn upgrade(connection: &mut PgConnection) -> Result<(), Connect
 
 /// Adds the table, function or column that `failure` reports as missing, and upgrades the functions.
 async fn complete(connection: &mut PgConnection, failure: &Error) -> Result<(), ConnectError> {
-    let outdated = schema::outdated_revision(connection).await.map_err(ConnectError::refused)?;
-    if let Some(revision) = outdated {
-        let created = schema::create(connection).await;
-        created.map_err(|source| ConnectError::outdated(revision, source))?;
-    } else if error::is_missing_column(failure) {
-        // Every worker can retry this for as long as a dump runs. Replacing the functions each time
-        // would bloat the catalog, because the dump also keeps dead rows from being removed.
+    if error::is_missing_column(failure) {
+        // Every worker can retry this for as long as a dump runs. Replacing current functions each
+        // time would bloat the catalog, because the dump also keeps dead rows from being removed.
+        upgrade(connection).await?;
         schema::add_note_columns(connection).await.map_err(ConnectError::refused)?;
-    } else {
-        schema::create(connection).await.map_err(ConnectError::not_created)?;
+    } else if let Err(source) = schema::create(connection).await {
+        // Ask for the revision only now. On a slow link, the worker may give up on its request
+        // after very few round trips, and the DDL must have been sent by then.
+        return Err(match schema::outdated_revision(connection).await {
+            Ok(Some(revision)) => ConnectError::outdated(revision, source),
+            _ => ConnectError::not_created(source),
+        });
     }
 
     // The SQL skips the columns without an error, if the tables are locked or belong to another

@@ -8,6 +8,7 @@ use n_and_i::{RegistrationError, Storage as _};
 use n_and_i_lease_table_tests::damage::reveals;
 use n_and_i_postgres::{PostgresRegistry, PostgresStorage};
 use n_and_i_test_support::{FailsAt, Log, eventually_async, failing_pooler};
+use sqlx::error::DatabaseError;
 use sqlx::postgres::PgPoolOptions;
 
 use crate::connections::{proxied_pool_of, url};
@@ -22,7 +23,7 @@ fn assert_hidden(error: &(dyn Error + 'static)) {
     for cause in successors(Some(error), |&error| error.source()) {
         let reply = cause.downcast_ref::<sqlx::Error>().and_then(sqlx::Error::as_database_error);
         // This is the value that a downcast of the reply yields.
-        let shown = format!("{cause} {cause:?} {:?}", reply.map(|reply| reply.as_error()));
+        let shown = format!("{cause} {cause:?} {:?}", reply.map(DatabaseError::as_error));
         assert!(!reveals(&shown, "sesame"), "{shown}");
     }
 }
