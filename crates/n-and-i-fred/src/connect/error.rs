@@ -97,8 +97,9 @@ impl Failure {
         if is_reply(text) && !is_transient_reply(text) {
             return Self::Refused(error);
         }
-        let is_mistake =
-            matches!(error.kind(), ErrorKind::Config | ErrorKind::Url | ErrorKind::Tls);
+        // `ErrorKind::Tls` exists only if some crate of the build has enabled TLS in fred.
+        let is_of_tls = error.kind().to_str() == "TLS Error";
+        let is_mistake = is_of_tls || matches!(error.kind(), ErrorKind::Config | ErrorKind::Url);
         if is_mistake || cause.is_some_and(|cause| !is_transient_io(&cause)) {
             return Self::Unreachable(error);
         }
