@@ -46,10 +46,14 @@ impl LeaseStore for Broken {
 
     async fn execute_view(
         &self,
-        _: &Group,
-        _: ViewRequest,
+        group: &Group,
+        request: ViewRequest,
     ) -> Result<ViewReply, RegistrationError> {
-        Err(RegistrationError::NoView { registry: Self::KIND })
+        if self.fault != Fault::HidesPairs {
+            return Err(RegistrationError::NoView { registry: Self::KIND });
+        }
+        let reply = self.inner.execute_view(group, request).await?;
+        Ok(if reply == ViewReply::Pairs { ViewReply::NoGroup } else { reply })
     }
 }
 
