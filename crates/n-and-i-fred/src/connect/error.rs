@@ -6,15 +6,15 @@ use fred::error::{Error, ErrorKind};
 use fred::types::config::ServerConfig;
 use n_and_i::redis_url::transient::{is_failed_lookup, is_transient_io, is_transient_reply};
 
-use super::url::NO_TLS;
-use crate::error::{io_error, presentable};
+use super::url::{NO_ROOTS, NO_TLS};
+use crate::error::{io_error, is_of_tls, presentable};
 
 /// Why [`FredRegistry::connect`](crate::FredRegistry::connect) failed.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
-    /// The URL is invalid, [contradicts itself](crate#urls), or requires TLS in a program that was
-    /// built without TLS support. Nothing was sent.
+    /// The URL is invalid, [contradicts itself](crate#urls), or requires TLS in a program that lacks
+    /// TLS support or cannot read the system's root certificates. Nothing was sent.
     #[error("{}", describe_url(reason))]
     Url {
         /// What is wrong. It omits the URL, which may hold a password.
@@ -47,9 +47,9 @@ impl fmt::Debug for ConnectError {
 }
 
 fn describe_url(reason: &str) -> String {
-    // If only TLS support is missing, the URL itself is fine, and examples of valid URLs would
-    // mislead the user.
-    if reason.starts_with(NO_TLS) {
+    // If only TLS is unavailable, the URL itself is fine, and examples of valid URLs would mislead
+    // the user.
+    if reason.starts_with(NO_TLS) || reason.starts_with(NO_ROOTS) {
         return reason.to_owned();
     }
     format!(
@@ -97,9 +97,8 @@ impl Failure {
         if is_reply(text) && !is_transient_reply(text) {
             return Self::Refused(error);
         }
-        // `ErrorKind::Tls` exists only if some crate of the build has enabled TLS in fred.
-        let is_of_tls = error.kind().to_str() == "TLS Error";
-        let is_mistake = is_of_tls || matches!(error.kind(), ErrorKind::Config | ErrorKind::Url);
+        let is_mistake =
+            is_of_tls(&error) || matches!(error.kind(), ErrorKind::Config | ErrorKind::Url);
         if is_mistake || cause.is_some_and(|cause| !is_transient_io(&cause)) {
             return Self::Unreachable(error);
         }

@@ -13,9 +13,13 @@ use n_and_i::redis_url::{self, Settings};
 use url::Url;
 
 use super::ConnectError;
+use crate::error::is_of_tls;
 
 pub(super) const NO_TLS: &str = "rediss:// needs TLS, which this build lacks: enable the feature \
     `rustls` or `rustls-ring` of n-and-i-fred";
+
+pub(super) const NO_ROOTS: &str = "rediss:// needs the system's root certificates, which fred cannot \
+    read: repair them, or name a readable PEM file with SSL_CERT_FILE, and unset SSL_CERT_DIR";
 
 /// How long a client of a cluster or of sentinels waits for one node.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -56,9 +60,13 @@ impl ParsedUrl {
 
 fn parse(text: &str) -> Result<ParsedUrl, String> {
     let url = Url::parse(text).map_err(|error| error.to_string())?;
-    // Keep only the description of fred's error. The rest may quote the URL.
-    let config = Config::from_url(text)
-        .map_err(|error| error.details().split(": ").next().unwrap_or_default().to_owned());
+    let config = Config::from_url(text).map_err(|error| {
+        if is_of_tls(&error) {
+            return NO_ROOTS.to_owned();
+        }
+        // Keep only the description of fred's error. The rest may quote the URL.
+        error.details().split(": ").next().unwrap_or_default().to_owned()
+    });
     check(text, &url, config)
 }
 

@@ -1,8 +1,10 @@
 //! What is particular to `FredRegistry::connect`. `tests/redis-clients` tests what it has in common
 //! with `RedisRegistry::connect`.
 
+use std::env;
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
+use std::process::Command;
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
@@ -44,6 +46,22 @@ async fn a_password_for_tls_is_never_sent_in_clear() {
         () = eventually_async("it connects twice", || (proxy.connections() > 1).then_some(())) => {}
     }
     assert_eq!(server.calls("auth"), 0);
+}
+
+#[tokio::test]
+async fn unreadable_root_certificates_are_not_mistaken_for_an_invalid_url() {
+    const MISSING: &str = "/missing/roots.pem";
+    if env::var("SSL_CERT_FILE").as_deref() != Ok(MISSING) {
+        let mut again = Command::new(env::current_exe().unwrap());
+        again.arg("unreadable_root_certificates").env("SSL_CERT_FILE", MISSING);
+        let output = String::from_utf8(again.output().unwrap().stdout).unwrap();
+        return assert!(output.contains("1 passed"), "{output}");
+    }
+    let has_tls = fred::prelude::Config::from_url("rediss://127.0.0.1").is_err();
+    let closed = Port::claim();
+    let error = refused(&format!("rediss://:sesame@127.0.0.1:{}", closed.number())).await;
+    let error = error.to_string();
+    assert!(error.contains("SSL_CERT_FILE") == has_tls && !error.contains("not valid"), "{error}");
 }
 
 #[tokio::test]
