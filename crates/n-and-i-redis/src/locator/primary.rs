@@ -15,6 +15,9 @@
 //! gap. With partitions, it bounds the overlap, which also needs a worker that then fails to claim
 //! its partitions on the new primary.
 //!
+//! An answer that comes too late for its own request still fails a later one. That shortens an
+//! overlap, but does not prevent it.
+//!
 //! These simpler checks do not work:
 //!
 //! - Comparing addresses, or repeating the vote. While the right sentinels are down, a misconfigured
@@ -28,7 +31,6 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -38,6 +40,7 @@ use futures_util::{FutureExt, StreamExt};
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::{Cmd, RedisFuture, RedisResult, Value};
 
+use super::epochs::Epochs;
 use super::sentinel_link::SentinelLink;
 use crate::connection::Shared;
 use crate::runtime::timeout;
@@ -49,9 +52,7 @@ const MAX_PATIENCE: Duration = Duration::from_millis(200);
 #[derive(Clone)]
 pub(super) struct PrimaryConnection {
     pub(super) connection: MultiplexedConnection,
-    /// The epoch of the vote that has chosen this connection's server. The epoch of the latest vote
-    /// would not do, because that may have been a vote for another connection, after a failover.
-    epoch: Arc<AtomicU64>,
+    epochs: Arc<Epochs>,
     links: Arc<[SentinelLink]>,
 }
 
@@ -61,16 +62,13 @@ impl PrimaryConnection {
         epoch: u64,
         links: Arc<[SentinelLink]>,
     ) -> Self {
-        Self { connection, epoch: Arc::new(epoch.into()), links }
+        Self { connection, epochs: Arc::new(Epochs::new(links.len(), epoch)), links }
     }
 
     async fn send_and_check(&mut self, command: &Cmd, interval: Duration) -> RedisResult<Value> {
-        let mut answers = Answers {
-            pending: self.links.iter().map(|link| link.epoch(interval).boxed()).collect(),
-            expected: self.epoch.load(Ordering::Relaxed),
-            count: 0,
-            highest: 0,
-        };
+        let ask = |(number, link)| SentinelLink::ask(link, number, &self.epochs, interval).boxed();
+        let pending = self.links.iter().enumerate().map(ask).collect();
+        let mut answers = Answers { pending, count: 0, epochs: &self.epochs };
         let reply = self.connection.req_packed_command(command);
         let reply = match select(reply, pin!(answers.wait_for(self.links.len()))).await {
             Either::Left((reply, _)) => reply?,
@@ -84,11 +82,6 @@ impl PrimaryConnection {
         let majority = self.links.len() / 2 + 1;
         if let Some(checked) = timeout(patience(interval), answers.wait_for(majority)).await {
             checked?;
-        }
-        // Sentinels that are set up from scratch start at epoch 0. If we kept the higher epoch, we
-        // would miss their next failover.
-        if answers.count >= majority {
-            self.epoch.fetch_min(answers.highest, Ordering::Relaxed);
         }
         Ok(reply)
     }
@@ -114,27 +107,24 @@ fn patience(interval: Duration) -> Duration {
     (interval / 32).min(MAX_PATIENCE)
 }
 
-/// The epochs that the sentinels report during one request.
+/// The sentinels' answers during one request.
 struct Answers<'a> {
-    pending: FuturesUnordered<BoxFuture<'a, Option<u64>>>,
-    /// The epoch of the connection.
-    expected: u64,
+    /// Each future returns whether its sentinel has answered.
+    pending: FuturesUnordered<BoxFuture<'a, bool>>,
     count: usize,
-    highest: u64,
+    epochs: &'a Epochs,
 }
 
 impl Answers<'_> {
     /// Waits until `enough` sentinels have answered, or until all have answered or failed. Takes
-    /// every answer into account that has arrived by then, and fails at the first higher epoch.
+    /// every answer into account that has arrived by then, and fails as soon as one shows a
+    /// failover.
     fn wait_for(&mut self, enough: usize) -> impl Future<Output = RedisResult<()>> {
         poll_fn(move |cx| {
-            while let Poll::Ready(Some(answer)) = self.pending.poll_next_unpin(cx) {
-                if let Some(epoch) = answer {
-                    self.count += 1;
-                    self.highest = self.highest.max(epoch);
-                }
+            while let Poll::Ready(Some(has_answered)) = self.pending.poll_next_unpin(cx) {
+                self.count += usize::from(has_answered);
             }
-            if self.highest > self.expected {
+            if self.epochs.has_failed_over() {
                 let cause =
                     "the sentinels report a failover, so this server may be a former primary";
                 Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, cause).into()))

@@ -5,8 +5,8 @@
 //! never finish its handshake, and would look like a dead one.
 
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Wake, Waker};
 use std::time::{Duration, Instant};
 
@@ -16,6 +16,8 @@ use futures_util::task::AtomicWaker;
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, ConnectionInfo};
 
+use super::epochs::Epochs;
+use super::lock;
 use super::sentinels::{ask_for_state, epoch_in, read_state};
 use crate::tls::TlsFiles;
 
@@ -29,37 +31,53 @@ pub(super) struct SentinelLink {
     service: Arc<str>,
     tls: Arc<TlsFiles>,
     session: Mutex<Option<Arc<Session>>>,
+    last_epoch: Arc<AtomicU64>,
 }
 
 impl SentinelLink {
     /// Creates a link that connects when it is first used.
     pub(super) fn new(sentinel: ConnectionInfo, service: &str, tls: Arc<TlsFiles>) -> Self {
-        Self { sentinel, service: service.into(), tls, session: Mutex::default() }
+        let service = service.into();
+        Self { sentinel, service, tls, session: Mutex::default(), last_epoch: Arc::default() }
     }
 
-    /// Returns the epoch that the sentinel reports after this future was first polled, or `None` if
-    /// the sentinel has failed. If the sentinel is silent, this waits for ever.
-    pub(super) async fn epoch(&self, interval: Duration) -> Option<u64> {
+    /// Returns the last epoch that the sentinel has reported on this link, or 0.
+    pub(super) fn last_epoch(&self) -> u64 {
+        self.last_epoch.load(Ordering::Relaxed)
+    }
+
+    /// Asks the sentinel for its epoch, and records the answer in `epochs` under this `number`.
+    /// Returns `false` if the sentinel has failed. If it is silent, this waits for ever.
+    ///
+    /// If the caller stops waiting, the next call may still record the answer.
+    pub(super) async fn ask(
+        &self,
+        number: usize,
+        epochs: &Arc<Epochs>,
+        interval: Duration,
+    ) -> bool {
+        let last_epoch = Arc::clone(&self.last_epoch);
+        let recorder = Recorder { number, epochs: Arc::clone(epochs), last_epoch };
         // If the sentinel has restarted or closed an idle connection, we notice only now. Try once
         // more, or this request would go unchecked.
         for _ in 0..2 {
-            let session = self.session(interval);
-            let connection = session.attempt.result.clone().await.ok()?;
-            if let Some(epoch) = session.ask(connection, Arc::clone(&self.service)).await {
-                return Some(epoch);
+            let session = self.session(interval, &recorder);
+            let Ok(connection) = session.attempt.result.clone().await else { return false };
+            if session.ask(connection, Arc::clone(&self.service), recorder.clone()).await {
+                return true;
             }
             session.is_broken.store(true, Ordering::Relaxed);
         }
-        None
+        false
     }
 
-    fn session(&self, interval: Duration) -> Arc<Session> {
+    fn session(&self, interval: Duration, recorder: &Recorder) -> Arc<Session> {
         let mut session = lock(&self.session);
         session.take_if(|session| session.is_over(interval));
-        Arc::clone(session.get_or_insert_with(|| Arc::new(self.new_session())))
+        Arc::clone(session.get_or_insert_with(|| Arc::new(self.new_session(recorder.clone()))))
     }
 
-    fn new_session(&self) -> Session {
+    fn new_session(&self, recorder: Recorder) -> Session {
         let sentinel = self.sentinel.clone();
         let service = Arc::clone(&self.service);
         let tls = Arc::clone(&self.tls);
@@ -71,11 +89,29 @@ impl SentinelLink {
             // Reading the state is a part of the attempt, so that a sentinel that refuses the
             // command gets only one new connection in each interval.
             match read_state(&sentinel, &service, &tls, &config).await {
-                Ok((_, connection)) => Ok(connection),
+                Ok((state, connection)) => {
+                    recorder.record(epoch_in(&state));
+                    Ok(connection)
+                }
                 Err(_) => Err(Instant::now()),
             }
         }));
         Session { attempt, oldest_query: Mutex::default(), is_broken: AtomicBool::new(false) }
+    }
+}
+
+/// Passes a sentinel's answer on to the connection whose request has asked for it.
+#[derive(Clone)]
+struct Recorder {
+    number: usize,
+    epochs: Arc<Epochs>,
+    last_epoch: Arc<AtomicU64>,
+}
+
+impl Recorder {
+    fn record(&self, epoch: u64) {
+        self.last_epoch.store(epoch, Ordering::Relaxed);
+        self.epochs.record(self.number, epoch);
     }
 }
 
@@ -84,13 +120,13 @@ struct Session {
     /// The error is the time of the failure.
     attempt: Step<Result<MultiplexedConnection, Instant>>,
     /// The oldest query that is not known to have ended. A late answer is too old to vouch for any
-    /// request, but it shows that the connection is alive.
-    oldest_query: Mutex<Option<Step<Option<u64>>>>,
+    /// request, but it can reveal a failover, and it shows that the connection is alive.
+    oldest_query: Mutex<Option<Step<bool>>>,
     is_broken: AtomicBool,
 }
 
 impl Session {
-    /// Returns whether it is time for a new attempt.
+    /// Takes in a late answer, and returns whether it is time for a new attempt.
     fn is_over(&self, interval: Duration) -> bool {
         let limit = interval * SILENT_INTERVALS;
         match self.attempt.result.peek() {
@@ -109,10 +145,11 @@ impl Session {
         &self,
         mut connection: MultiplexedConnection,
         service: Arc<str>,
-    ) -> Shared<BoxFuture<'static, Option<u64>>> {
+        recorder: Recorder,
+    ) -> Shared<BoxFuture<'static, bool>> {
         let query = Step::new(Box::pin(async move {
-            let state = ask_for_state(&mut connection, &service).await.ok()?;
-            Some(epoch_in(&state))
+            let state = ask_for_state(&mut connection, &service).await;
+            state.inspect(|state| recorder.record(epoch_in(state))).is_ok()
         }));
         let result = query.result.clone();
         lock(&self.oldest_query).get_or_insert(query);
@@ -161,9 +198,4 @@ impl Wake for Progress {
         *lock(&self.woken_at) = Instant::now();
         self.task.wake();
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Ignore poisoning: a panic cannot leave this state inconsistent.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

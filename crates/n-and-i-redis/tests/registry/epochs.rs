@@ -1,9 +1,11 @@
 //! Single requests to a primary that keeps answering, while the sentinels change their epoch.
 //! `tests/redis-clients` takes whole groups through real failovers.
 
+use std::time::Duration;
+
 use n_and_i::RegistrationError;
 use n_and_i_redis::{Locator, RedisRegistry};
-use n_and_i_test_support::{RedisServer, Sentinel};
+use n_and_i_test_support::{FaultProxy, RedisServer, Sentinel};
 use redis::AsyncConnectionConfig;
 
 use crate::support::{HOUR, counted, in_epoch, register, sentinels, unconnected, url_of};
@@ -98,6 +100,51 @@ async fn a_minority_with_a_lower_epoch_fails_no_later_request() {
 }
 
 #[tokio::test]
+async fn the_sentinel_that_has_won_with_a_higher_epoch_causes_no_further_vote() {
+    let [server, unrelated] = [(); 2].map(|()| RedisServer::start());
+    let [mut winner] = sentinels(&server, 5);
+    let others = sentinels::<2>(&unrelated, 0);
+    let registry = unconnected(&Sentinel::url_of(&[&winner, &others[0], &others[1]]));
+    let register_without = async |silent: &[&Sentinel]| {
+        silent.iter().copied().for_each(Sentinel::suspend);
+        register(&registry, HOUR).await.unwrap();
+        silent.iter().copied().for_each(Sentinel::resume);
+    };
+    for _ in 0..2 {
+        register_without(&others.each_ref()).await;
+        register_without(&[&winner]).await;
+    }
+    winner.kill();
+    register_without(&[]).await;
+    winner.restart();
+    // With this interval, the link is tried again after the pause.
+    let interval = Duration::from_millis(500);
+    for _ in 0..4 {
+        tokio::time::sleep(interval).await;
+        register(&registry, interval).await.unwrap();
+    }
+    assert_eq!((counted(&server), counted(&unrelated)), (9, 0));
+}
+
+#[tokio::test]
+async fn a_vote_waits_for_a_slow_sentinel_whose_higher_epoch_has_failed_a_request() {
+    let [old, new] = [(); 2].map(|()| RedisServer::start());
+    let [slow] = sentinels(&new, 1);
+    let proxy = FaultProxy::start(slow.port());
+    proxy.delay_new(Duration::from_millis(500));
+    let others = sentinels::<2>(&old, 0);
+    let url = url_of(&others).replace("//", &format!("//127.0.0.1:{},", proxy.port()));
+    let registry = unconnected(&url);
+    let requests = async {
+        while counted(&new) == 0 {
+            _ = register(&registry, HOUR).await;
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(HOUR / 60, requests).await.expect("the registry must move");
+}
+
+#[tokio::test]
 async fn a_connection_stays_where_it_is_while_only_a_wrong_sentinel_is_alive() {
     let [server, unrelated] = [(); 2].map(|()| RedisServer::start());
     let mut sentinels = sentinels::<3>(&server, 0);
@@ -122,7 +169,7 @@ async fn a_connection_that_the_primary_has_closed_is_replaced_before_the_next_re
     server.command::<u64>(&["CLIENT", "KILL", "TYPE", "normal"]);
     // Each timer takes a turn of the event loop, in which the connection's task can notice.
     for _ in 0..20 {
-        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        tokio::time::sleep(Duration::from_millis(5)).await;
     }
     register(&registry, HOUR).await.unwrap();
 }

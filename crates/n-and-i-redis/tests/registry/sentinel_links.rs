@@ -119,28 +119,31 @@ async fn a_sentinel_that_refuses_gets_one_attempt_in_each_interval() {
     assert!(start.elapsed() >= 5 * SHORT, "{:?}", start.elapsed());
 }
 
-/// What a stand-in for a slow sentinel has seen.
+/// What a stand-in for a slow sentinel reports, and what it has seen.
 #[derive(Default)]
-struct Seen {
+struct StandIn {
+    epoch: AtomicU32,
     connections: AtomicU32,
     /// The most commands on one connection.
     commands: AtomicU32,
 }
 
-/// Starts a stand-in for a distant sentinel in epoch 0, which delays each answer. Returns its port.
-fn slow_sentinel(delay: Duration, seen: Arc<Seen>) -> u16 {
+/// Starts a stand-in for a distant sentinel, which delays each answer. Returns its port.
+fn slow_sentinel(delay: Duration, stand_in: Arc<StandIn>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
-            let seen = Arc::clone(&seen);
-            seen.connections.fetch_add(1, Ordering::SeqCst);
+            let stand_in = Arc::clone(&stand_in);
+            stand_in.connections.fetch_add(1, Ordering::SeqCst);
             thread::spawn(move || {
                 let lines = BufReader::new(&stream).lines().map_while(Result::ok);
                 for (count, _) in (1..).zip(lines.filter(|line| line.starts_with('*'))) {
                     thread::sleep(delay);
-                    _ = (&stream).write_all(b"*0\r\n");
-                    seen.commands.fetch_max(count, Ordering::SeqCst);
+                    let epoch = stand_in.epoch.load(Ordering::SeqCst);
+                    _ = (&stream)
+                        .write_all(format!("*2\r\n+config-epoch\r\n+{epoch}\r\n").as_bytes());
+                    stand_in.commands.fetch_max(count, Ordering::SeqCst);
                 }
             });
         }
@@ -150,15 +153,15 @@ fn slow_sentinel(delay: Duration, seen: Arc<Seen>) -> u16 {
 
 #[tokio::test]
 #[ignore = "long run in real time"]
-async fn a_sentinel_that_is_always_too_late_finishes_its_handshake_and_keeps_its_connection() {
+async fn a_sentinel_that_is_always_too_late_keeps_its_connection_and_is_heard() {
     const INTERVAL: Duration = Duration::from_secs(1);
     let server = RedisServer::start();
     let sentinels = sentinels::<2>(&server, 0);
     for sentinel in &sentinels {
         sentinel.command(&["ACL", "SETUSER", "default", ">sesame"]);
     }
-    let seen = Arc::new(Seen::default());
-    let slow = slow_sentinel(INTERVAL / 2, Arc::clone(&seen));
+    let stand_in = Arc::new(StandIn::default());
+    let slow = slow_sentinel(INTERVAL / 2, Arc::clone(&stand_in));
     let url = url_of(&sentinels).replace("//", &format!("//127.0.0.1:{slow},"));
     let registry = unconnected(&format!("{url}?sentinel_password=sesame"));
 
@@ -169,9 +172,16 @@ async fn a_sentinel_that_is_always_too_late_finishes_its_handshake_and_keeps_its
         sleep(INTERVAL * 5 / 2).await;
     }
     assert_eq!(
-        seen.connections.load(Ordering::SeqCst),
+        stand_in.connections.load(Ordering::SeqCst),
         2,
         "only the vote and the link may connect"
     );
-    assert!(seen.commands.load(Ordering::SeqCst) >= 4, "the link must get past its handshake");
+    assert!(stand_in.commands.load(Ordering::SeqCst) >= 4, "the link must get past its handshake");
+
+    stand_in.epoch.store(1, Ordering::SeqCst);
+    // This answer is too late for its own request.
+    _ = register(&registry, INTERVAL).await;
+    sleep(INTERVAL * 5 / 2).await;
+    let error = register(&registry, INTERVAL).await.unwrap_err();
+    assert!(error.to_string().contains("the sentinels report a failover"), "{error}");
 }
