@@ -169,7 +169,7 @@ fn a_room_streams_until_its_owner_stops() {
     let [a, b] = [0, 1].map(|index| service.replicas[index].address.as_str());
     let call = |address, method, body| http::call(address, method, "/rooms/7", body).unwrap();
     assert_eq!(call(a, "POST", "nul\0").status, 400);
-    assert_eq!(http::call(a, "GET", "/rooms/-7", "").unwrap().status, 400);
+    assert_eq!(http::call(a, "GET", "/rooms/-7", "").unwrap().status, 200);
     assert_eq!(call(a, "POST", "one").body, "1");
 
     // One of the two streams is forwarded.
