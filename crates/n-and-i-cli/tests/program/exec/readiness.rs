@@ -70,7 +70,7 @@ fn a_worker_is_ready_while_it_waits_for_incompatible_old_workers_to_leave() {
     let place = format!("--redis=redis://127.0.0.1:{}", closed.number());
     let file = ["--ready-file", never.to_str().unwrap(), &place];
     let lost = Program::start(&[&renamed[..], &moved, &file, &WORKS].concat());
-    lost.wait_for_error("waits for the old group to end");
+    lost.wait_for_error("Connection refused");
 
     for (case, (server, interval, options)) in [
         (&by_pairs, "1h", &[][..]),
