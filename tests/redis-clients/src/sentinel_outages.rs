@@ -8,7 +8,6 @@ use libtest_mimic::Trial;
 use n_and_i::{Config, Lease};
 use n_and_i_test_support::{RedisServer, Sentinel, Sharing};
 
-use crate::row::GAP;
 use crate::scenario;
 use crate::workforce::{Workforce, pairs, partitions};
 
@@ -36,9 +35,9 @@ pub(crate) fn trials() -> Vec<Trial> {
     trials
 }
 
+/// Returns a group with the default gap. A wider gap would move the workers' turns closer together.
 fn large() -> Config {
-    let config = Config::new("large", Duration::from_secs(5)).expect("a good name");
-    config.with_gap(GAP).expect("a good gap")
+    Config::new("large", Duration::from_secs(5)).expect("a good name")
 }
 
 fn outlasts<S: Sharing>(outage: Outage, config: &Config<S>, workers: usize) {
