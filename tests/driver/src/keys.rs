@@ -132,12 +132,13 @@ async fn a_key_that_is_out_of_range_has_no_owner_and_is_reported() {
         let peers = join(Server::new().link().with_views(), partitions(3));
         let handle = peers.handle();
         let source = TaskSource::new(async move |_| Ok::<_, &str>([(Fixed(number), ())]));
-        spawn_boxed(peers.run_tasks(source, async |_| Err("no task must start")));
+        let worker = spawn_boxed(peers.run_tasks(source, async |_| Err("no task must start")));
         pass(15.0).await;
         let error = handle.owner_of(&Fixed(number)).await.unwrap_err();
         assert!(matches!(error, LookupError::NoPartition { partition } if partition == number));
         let warning = format!("WARN group=feeds key=Fixed({number}) partition={number}");
         assert_eq!(logged(&log, "task key has no partition").first(), Some(&warning));
+        worker.abort();
 
         for (_peers, lease) in &three_workers(pairs("feeds")).await {
             let load = |_| ready(Ok::<_, &str>(vec![(Fixed(number), ())]));

@@ -15,14 +15,14 @@ async fn fail_in_drain<S>(lease: Lease<S>) -> Result<(), &'static str> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn work_that_ends_its_worker_with_an_error_warns_once() {
-    for (result, warnings) in [(Err("broken"), 1), (Ok(()), 0)] {
+async fn work_that_ends_its_worker_warns_once() {
+    for result in [Err("broken"), Ok(())] {
         let log = Log::default();
         let _logging = tracing::subscriber::set_default(log.clone());
         let peers = join_with_hand_offs(&Server::new(), pairs("feeds"));
         spawn_boxed(peers.run(async move |_| result));
         pass(60.0).await;
-        assert_eq!((log.count("discover stopped"), log.count(ENDED)), (1, warnings));
+        assert_eq!((log.count("discover stopped"), log.count(ENDED)), (1, 1));
     }
 }
 
