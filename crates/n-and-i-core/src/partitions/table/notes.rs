@@ -121,6 +121,7 @@ impl Notes {
                     ViewReply::Version(view.version)
                 }
             }
+            ViewRequest::Version if table.is_unused(at) => ViewReply::NoGroup,
             ViewRequest::Version => ViewReply::Version(self.version(table)),
         }
     }

@@ -8,33 +8,23 @@
 //! The record is in the new place. In the old place, it would be lost with the old server, and it
 //! would also admit a later move that names that place by mistake.
 
-use std::time::Duration;
-
 use n_and_i_core::WorkerId;
-use n_and_i_core::partitions::{View, ViewReply, ViewRequest};
+use n_and_i_core::partitions::{ViewReply, ViewRequest};
 
 use super::Stores;
 use super::comparison::era_of;
 use crate::config::Group;
 use crate::registry::{LeaseStore, RegistrationError};
 
-/// For how many intervals Redis keeps a lease table after its latest request.
-const KEPT_INTERVALS: u32 = 7;
-
 impl<R: LeaseStore, O: LeaseStore> Stores<R, O> {
-    /// Fails unless the new place has a record, or the old place has a group. This only reads, so a
+    /// Fails unless the old place has a group, or the new place has a record. This only reads, so a
     /// failed search cannot become evidence for the next worker.
     pub(super) async fn find_old_group(
         &self,
         group: &Group,
         old: &Group,
     ) -> Result<(), RegistrationError> {
-        // The record spares all but the first workers from reading the old group's whole view. The
-        // store's permissions may forbid it, so its error counts only if the old place is empty.
-        let has_record = may_exist(&self.new, &group.record_of_move(), ViewRequest::Version).await;
-        if matches!(has_record, Ok(true))
-            || may_exist(&self.old, old, ViewRequest::Read).await?
-            || has_record?
+        if may_exist(&self.old, old).await? || may_exist(&self.new, &group.record_of_move()).await?
         {
             return Ok(());
         }
@@ -63,24 +53,11 @@ impl<R: LeaseStore, O: LeaseStore> Stores<R, O> {
 }
 
 /// Returns false only if the store shows that it has no such group.
-async fn may_exist(
-    store: &impl LeaseStore,
-    group: &Group,
-    request: ViewRequest,
-) -> Result<bool, RegistrationError> {
-    match store.execute_view(group, request).await {
-        Ok(ViewReply::NoGroup) => Ok(false),
-        Ok(ViewReply::View(view)) => Ok(!has_ended(&view)),
+async fn may_exist(store: &impl LeaseStore, group: &Group) -> Result<bool, RegistrationError> {
+    match store.execute_view(group, ViewRequest::Version).await {
+        Ok(reply) => Ok(reply != ViewReply::NoGroup),
         // A store without a view cannot show the group, and a right move must still finish.
-        Ok(_) | Err(RegistrationError::NoView { .. }) => Ok(true),
+        Err(RegistrationError::NoView { .. }) => Ok(true),
         Err(error) => Err(error),
     }
-}
-
-/// Returns whether Redis would have deleted this table by now. Other stores keep an unused table for
-/// much longer, and the remains of an earlier move must not pass for a group.
-fn has_ended(view: &View) -> bool {
-    let silence = view.at.as_micros().saturating_sub(view.last_request.as_micros());
-    let interval = Duration::from_millis(view.terms.interval_millis.into());
-    Duration::from_micros(silence) > KEPT_INTERVALS * interval
 }

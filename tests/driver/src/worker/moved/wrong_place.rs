@@ -126,8 +126,13 @@ async fn the_record_admits_a_restart_after_a_long_outage_but_no_later_move() {
         mistaken.stop();
 
         first.restart();
-        service.start_moved(4, &second, link(&first));
+        let restarted = service.start_moved(4, &second, link(&first));
         service.is_served_by(4).await;
+
+        // The record expires, although the in-memory store has not deleted it.
+        restarted.stop();
+        pass(50.0 * 86_400.0).await;
+        waits(&service.start_moved(5, &second, link(&first))).await;
     }
     check(pairs("feeds")).await;
     check(partitions(12)).await;
