@@ -248,6 +248,22 @@ fn the_last_worker_to_drain_sees_zero_members_even_if_another_has_just_left() {
 }
 
 #[test]
+fn a_group_has_no_version_after_seven_silent_intervals() {
+    const START: u64 = 1_800_000_000_000_000;
+    let (mut both, terms) = (Both::default(), world::terms(12));
+    histories::owner_above_target(&mut both, ServerTime::from_micros(START));
+    let limit = START + 7_000 * u64::from(terms.interval_millis);
+    // The first time is after a step of the clock back.
+    for (micros, exists) in [(START - 1_000_000_000, true), (limit, true), (limit + 1, false)] {
+        let at = ServerTime::from_micros(micros);
+        both.set_server(at, 1);
+        both.compare_view(terms, &ViewRequest::Version, at);
+        let reply = block_on(both.registry.execute_view(&group(terms), ViewRequest::Version));
+        assert_eq!(reply.unwrap() != ViewReply::NoGroup, exists, "at {at}");
+    }
+}
+
+#[test]
 fn creating_a_group_deletes_other_groups_only_after_a_day_without_requests() {
     let both = Both::default();
     for (name, seconds, left) in [("a", 1_000, "a"), ("b", 4_600, "ab"), ("c", 88_000, "bc")] {

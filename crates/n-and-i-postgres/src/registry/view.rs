@@ -41,10 +41,22 @@ pub(crate) fn statement(group: &Group, request: &ViewRequest) -> Option<String> 
             format!("SELECT n_and_i.read_part_1({name},'{worker}')")
         }
         ViewRequest::Read => read(group),
-        ViewRequest::Version => format!("SELECT 'version ' || n_and_i.read_version_1({name})"),
+        ViewRequest::Version => read_version(&name),
         ViewRequest::ReadChanges { token, workers, .. } => read_changes(&name, *token, workers),
         _ => return None,
     })
+}
+
+/// Returns the SQL that reads the version, unless the group has had no request for seven intervals.
+///
+/// The row of an unused group stays until another group starts an era, which may be never. A move
+/// must not take that row for the old workers, or for a recent record of their discovery.
+fn read_version(name: &str) -> String {
+    format!(
+        "SELECT 'version ' || n_and_i.read_version_1({name}) WHERE EXISTS (
+            SELECT FROM n_and_i.groups_1 AS mine
+            WHERE mine.name = {name} AND n_and_i.clock_1() - mine.asked <= mine.interval_millis * 7000::bigint)"
+    )
 }
 
 fn propose(name: &str, proposal: &Proposal) -> String {
