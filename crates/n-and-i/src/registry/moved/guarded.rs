@@ -23,7 +23,8 @@ pub(crate) struct Guarded<R, O> {
     pub(super) stores: Stores<R, O>,
     /// The worker's clock, which times the guard's lease too.
     pub(super) time: Time,
-    /// Set by the worker's first request. A gateway makes none.
+    search: Mutex<Search>,
+    /// Set by the worker's first registration or lease request. A gateway makes none.
     migration: OnceLock<Mutex<Migration>>,
     /// Decides which registry answers owner lookups.
     pub(super) locator: Mutex<Locator>,
@@ -32,7 +33,6 @@ pub(crate) struct Guarded<R, O> {
 /// How far the worker has come in its move.
 struct Migration {
     guard: Guard,
-    search: Search,
     /// With pairs: whether the new registry has accepted a registration from this worker. While a
     /// worker waits for the old group, it registers only until the first success, which proves that
     /// the new registry works.
@@ -50,7 +50,13 @@ enum Search {
 
 impl<R, O> Guarded<R, O> {
     pub(crate) fn new<S>(moved: Moved<R, O, S>, time: Time) -> Self {
-        Self { stores: moved.stores, time, migration: OnceLock::new(), locator: Mutex::default() }
+        Self {
+            stores: moved.stores,
+            time,
+            search: Mutex::new(Search::NotFound),
+            migration: OnceLock::new(),
+            locator: Mutex::default(),
+        }
     }
 
     /// Returns whether the worker has taken over from the old group. Returns `None` for a gateway,
@@ -72,7 +78,6 @@ impl<R, O> Guarded<R, O> {
         let guard_id = guard_id()?;
         let migration = Migration {
             guard: Guard::new(guard_id, group.terms().into(), self.time.now()),
-            search: Search::NotFound,
             has_registered: false,
         };
         Ok(self.migration.get_or_init(|| Mutex::new(migration)))
@@ -104,7 +109,7 @@ impl<R: LeaseStore, O: LeaseStore> Guarded<R, O> {
                 Step::Compare => {
                     // Search first. Each comparison leaves a scratch group in both stores, and a
                     // worker that finds nothing retries for ever.
-                    self.search(group, &old, worker, migration).await?;
+                    self.search(group, worker).await?;
                     let is_same = self.stores.is_same_place(group, &old, worker).await?;
                     lock(migration).guard.handle_comparison(is_same);
                 }
@@ -134,20 +139,14 @@ impl<R: LeaseStore, O: LeaseStore> Guarded<R, O> {
     }
 
     /// Completes the search for the old group, and records its success in the new registry.
-    async fn search(
-        &self,
-        group: &Group,
-        old: &Group,
-        worker: WorkerId,
-        migration: &Mutex<Migration>,
-    ) -> Result<(), RegistrationError> {
-        if lock(migration).search == Search::NotFound {
-            self.stores.find_old_group(group, old).await?;
-            lock(migration).search = Search::Found;
+    async fn search(&self, group: &Group, worker: WorkerId) -> Result<(), RegistrationError> {
+        if *lock(&self.search) == Search::NotFound {
+            self.stores.find_old_group(group).await?;
+            *lock(&self.search) = Search::Found;
         }
-        if lock(migration).search == Search::Found {
+        if *lock(&self.search) == Search::Found {
             self.stores.write_record(group, worker).await?;
-            lock(migration).search = Search::Recorded;
+            *lock(&self.search) = Search::Recorded;
         }
         Ok(())
     }
@@ -187,13 +186,16 @@ impl<R: PairStore + LeaseStore, O: LeaseStore> PairStore for Guarded<R, O> {
         self.stores.new.recognizes_repeats()
     }
 
-    fn hand_off(
+    async fn hand_off(
         &self,
         group: &Group,
         worker: WorkerId,
         message: HandOff,
-    ) -> impl Future<Output = Result<HandOffReply, RegistrationError>> + Send {
-        self.stores.new.hand_off(group, worker, message)
+    ) -> Result<HandOffReply, RegistrationError> {
+        // A standby searches at once. The new registry may refuse it for several intervals before
+        // its first registration, and the old group's keys could have expired by then.
+        self.search(group, worker).await?;
+        self.stores.new.hand_off(group, worker, message).await
     }
 
     fn release(

@@ -19,12 +19,10 @@ use crate::registry::{LeaseStore, RegistrationError};
 impl<R: LeaseStore, O: LeaseStore> Stores<R, O> {
     /// Fails unless the old place has a group, or the new place has a record. This only reads, so a
     /// failed search cannot become evidence for the next worker.
-    pub(super) async fn find_old_group(
-        &self,
-        group: &Group,
-        old: &Group,
-    ) -> Result<(), RegistrationError> {
-        if may_exist(&self.old, old).await? || may_exist(&self.new, &group.record_of_move()).await?
+    pub(super) async fn find_old_group(&self, group: &Group) -> Result<(), RegistrationError> {
+        let old = self.old_group(group)?;
+        if may_exist(&self.old, &old).await?
+            || may_exist(&self.new, &group.record_of_move()).await?
         {
             return Ok(());
         }
