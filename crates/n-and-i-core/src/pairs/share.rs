@@ -31,6 +31,9 @@ impl Pair {
     }
 
     /// Whether the task with this number belongs to the pair: `task_id % n == i`.
+    ///
+    /// If your ids are signed, pass `id.unsigned_abs()`, which chooses the same owner as the async
+    /// workers of `n-and-i` do.
     #[must_use]
     pub const fn owns(self, task_id: u64) -> bool {
         task_id % self.n.get() as u64 == self.i as u64
@@ -83,6 +86,9 @@ impl Share {
 
     /// Returns whether the task with this number belongs to both pairs. Unlike
     /// [`pair`](Share::pair), this also works during a rebalance.
+    ///
+    /// If your ids are signed, pass `id.unsigned_abs()`, which chooses the same owner as the async
+    /// workers of `n-and-i` do.
     #[must_use]
     pub const fn owns(self, task_id: u64) -> bool {
         let [pair, previous] = self.pairs;
