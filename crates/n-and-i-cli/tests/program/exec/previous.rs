@@ -36,6 +36,9 @@ fn roll_out_and_back(url: &str, sharing: &str) {
     let mut group = Group::new(url, &["--interval", DRAIN_INTERVAL, sharing]);
     let mut workers = [Previous; 2].map(|release| group.start(release, &[]));
     group.settle_evenly(&workers.each_ref());
+    // With pairs, a successor does not inherit a lease that has never been renewed, because their
+    // fencing tokens would be equal.
+    sleep(2 * interval);
     let mut runs = group.runs().len();
 
     for (position, release) in [(0, Current), (1, Current), (0, Previous), (1, Previous)] {
