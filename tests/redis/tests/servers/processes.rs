@@ -34,7 +34,7 @@ fn a_process_exits_gracefully_on_sigterm_or_sigint() {
 
 /// GNU `timeout` sends its signal twice in quick succession, which must not force the exit.
 #[test]
-fn a_second_sigterm_forces_the_exit_unless_it_follows_the_first_immediately() {
+fn a_second_sigint_forces_the_exit_unless_it_follows_the_first_immediately() {
     let server = RedisServer::start();
     let mut command = crate::worker_command("lease-witness");
     command.args([&server.url(), "stubborn", "stubborn"]).stdout(Stdio::piped());
@@ -43,7 +43,7 @@ fn a_second_sigterm_forces_the_exit_unless_it_follows_the_first_immediately() {
     witness.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
     let first = Instant::now();
     eventually("a signal forces the exit", || {
-        kill_process(Pid::from_child(&witness), Signal::TERM).unwrap();
+        kill_process(Pid::from_child(&witness), Signal::INT).unwrap();
         witness.try_wait().unwrap()
     });
     assert_eq!(witness.wait().unwrap().code(), Some(130));
