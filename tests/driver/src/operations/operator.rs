@@ -3,7 +3,7 @@
 use super::Outcome;
 use super::bounds::allowed_wait;
 use super::deployment::Deployment;
-use super::history::{History, Pace, Release, Step};
+use super::history::{FAST, History, Pace, Release, Step};
 
 /// Plays the history on a runtime of its own, so that no worker outlives it.
 pub(super) fn play(history: &History) -> Outcome {
@@ -11,7 +11,7 @@ pub(super) fn play(history: &History) -> Outcome {
     let runtime = builder.enable_time().start_paused(true).build().unwrap();
     runtime.block_on(async {
         let mut operator = Operator { deployment: Deployment::new(history.is_rename), replicas: 0 };
-        operator.scale(history.first, history.replicas).await?;
+        operator.begin(history.first, history.replicas).await?;
         operator.deployment.settle().await?;
         operator.deployment.waits.take_longest();
         for (index, &step) in history.steps.iter().enumerate() {
@@ -28,6 +28,17 @@ struct Operator {
 }
 
 impl Operator {
+    /// Starts the first release. If it moves, it replaces a group in the other place, because a
+    /// worker that finds no old group waits for ever.
+    async fn begin(&mut self, first: Release, replicas: usize) -> Outcome {
+        if !first.is_moving {
+            return self.scale(first, replicas).await;
+        }
+        self.scale(Release { is_moving: false, ..first.moved() }, replicas).await?;
+        self.deployment.settle().await?;
+        self.deploy(first, FAST).await
+    }
+
     async fn check(&mut self, step: Step) -> Outcome {
         let allowed = allowed_wait(&self.deployment, step);
         self.take(step).await?;
