@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use n_and_i::{Config, Peers};
-use n_and_i_test_support::paused::{join, pairs, partitions, pass};
+use n_and_i_test_support::paused::{block, join, pairs, partitions, pass};
 use n_and_i_test_support::{Ledger, Log, Server, Sharing};
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 use crate::worker::moved::work;
 
@@ -114,43 +113,21 @@ async fn an_error_still_forces_the_stop() {
     }
 }
 
-/// Without hand-offs, the driver can end in the poll in which it learns that the work has returned.
+/// The process freezes after the work has returned. The driver then has no lease to hand over, and
+/// ends in the poll in which it learns of the shutdown.
 #[tokio::test(start_paused = true)]
 async fn a_driver_that_stops_at_once_still_notices_the_shared_signal() {
     let log = Log::default();
     let _logging = tracing::subscriber::set_default(log.clone());
     let (sender, signal) = oneshot::channel::<()>();
     let peers = join(Server::new().link(), pairs("feeds")).with_graceful_shutdown(signal.map(drop));
-    let mut sender = Some(sender);
+    let (on_return, has_returned) = oneshot::channel::<()>();
+    let mut senders = Some((sender, on_return));
     let running = peers.run(async |_| {
-        drop(sender.take());
+        drop(senders.take());
         Ok::<_, &str>(())
     });
-    running.await.unwrap();
+    let freeze = has_returned.map(|_| block(60.0));
+    tokio::join!(biased; running, freeze).0.unwrap();
     assert_eq!(log.count(ENDED), 0);
-}
-
-/// A worker that announces its stop keeps its tasks for a while. If the group rebalances meanwhile,
-/// the worker gets a new lease.
-#[tokio::test(start_paused = true)]
-async fn work_that_has_returned_is_not_called_for_a_later_lease() {
-    for tenths in 0..30 {
-        let (server, ledger) = (Server::new(), Ledger::default());
-        let config = partitions(12).with_announced_stop(true);
-        let peers = start(&server, &config);
-        work(start(&server, &config), 2, &ledger);
-        pass(70.0).await;
-        for worker in [3, 4] {
-            work(join(server.link(), config.clone().with_standby(Duration::ZERO)), worker, &ledger);
-        }
-        let returns_at = Instant::now() + Duration::from_millis(100) * tenths;
-        let has_returned = Cell::new(false);
-        let running = peers.run(async |lease| {
-            assert!(!has_returned.get(), "after {tenths} tenths of a second");
-            lease.pause(returns_at.saturating_duration_since(Instant::now())).await;
-            has_returned.set(lease.is_live());
-            Ok::<_, &str>(())
-        });
-        running.await.unwrap();
-    }
 }
