@@ -81,7 +81,7 @@ impl SharedNetwork {
             endpoints: BTreeMap::new(),
             staging: Staging::start(ledger.clone()),
             blocked: BTreeSet::new(),
-            blocked_share: random.pick(&[0.0, 0.3]),
+            blocked_share: random.pick(&[0.0, 0.3, 0.9]),
             resets: random.pick(&[0.0, 0.05, 0.2]),
             defect,
             ledger: ledger.clone(),
