@@ -78,8 +78,7 @@ impl Deployment {
         }
     }
 
-    fn begin_operation(&mut self) {
-        let (name, edit) = self.random.pick(&self.operations);
+    fn begin_operation(&mut self, (name, edit): Operation) {
         let mut next = Release {
             version: self.current.version.max(self.previous.version) + 1,
             ..self.current
@@ -187,9 +186,18 @@ impl Program for Deployment {
         }
         ledger.check_progress();
         let may_operate = ledger.history.is_storming && !self.operations.is_empty();
+        // The old group can be gone before a new worker has seen it, and so can the record of the
+        // move. The new workers then wait, and their error tells the operator to end the move.
+        let must_end_move = !ledger.history.is_storming
+            && !is_rolling
+            && self.current.moved_from.is_some()
+            && ledger.history.running().any(|pod| pod.misses_old_group && !pod.is_kept);
         drop(ledger);
-        if may_operate && self.random.chance(if is_rolling { 0.02 } else { 0.12 }) {
-            self.begin_operation();
+        if must_end_move {
+            self.begin_operation(("end of a waiting move", |next, _, _| next.moved_from = None));
+        } else if may_operate && self.random.chance(if is_rolling { 0.02 } else { 0.12 }) {
+            let operation = self.random.pick(&self.operations);
+            self.begin_operation(operation);
         }
         let next = self.true_time.get() + self.random.between(1, self.pace);
         Some(Step { start, stop, kill: None, next })
