@@ -1,16 +1,19 @@
 //! Decides from the sentinels' configuration epochs whether a connection's server has been replaced.
 //!
-//! A sentinel reports a failover if its epoch has risen, and a majority of the sentinels was last
+//! A sentinel reports a failover if its epoch has changed, and a majority of the sentinels was last
 //! seen below the new value. Normally that just means an epoch above that of the connection's vote.
-//! The rule also covers sentinels whose epochs are lower:
+//! The rule also covers sentinels whose epochs differ:
 //!
 //! - Sentinels that are set up from scratch start at epoch 0. Once a majority has reported that,
 //!   their next failover counts, even if its epoch is not above that of the vote.
 //! - One sentinel may have won the vote with a higher epoch than the majority. Its later answers
-//!   are no failover, in whatever order the answers arrive, because its own epoch does not rise.
+//!   are no failover, in whatever order the answers arrive, because its own epoch does not change.
 //!   Otherwise workers would keep voting, and a vote that missed that sentinel would lead a worker
 //!   to another server.
 //! - A single new sentinel that adopts the others' epoch reports no failover either.
+//!
+//! There is one exception. Right after a failover, most sentinels lag behind the vote's epoch. When
+//! they catch up with it, they report nothing new.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,27 +25,51 @@ use super::lock;
 /// Each connection has its own, because a later vote may have been for another connection, after a
 /// failover.
 pub(super) struct Epochs {
-    /// The latest epoch of each sentinel, or that of the vote if the sentinel has not answered yet.
-    latest: Mutex<Vec<u64>>,
+    of_vote: u64,
+    sentinels: Mutex<Vec<Known>>,
     has_failed_over: AtomicBool,
 }
 
+/// What is known of one sentinel.
+struct Known {
+    /// Its latest epoch, or that of the vote if it has not answered yet.
+    epoch: u64,
+    /// Whether it has ever reported the epoch of the vote.
+    has_caught_up: bool,
+}
+
+/// A sentinel's epoch at the time of a vote.
+#[derive(Clone, Copy)]
+pub(super) enum Heard {
+    InVote(u64),
+    /// The sentinel has given no answer in the vote. This is the last epoch on its link.
+    OnLink(u64),
+}
+
 impl Epochs {
-    pub(super) fn new(sentinels: usize, of_vote: u64) -> Self {
-        Self {
-            latest: Mutex::new(vec![of_vote; sentinels]),
-            has_failed_over: AtomicBool::new(false),
-        }
+    pub(super) fn new(of_vote: u64, heard: &[Heard]) -> Self {
+        let known = |heard: &Heard| match *heard {
+            Heard::InVote(epoch) => Known { epoch, has_caught_up: epoch == of_vote },
+            // If the vote has gone on without a higher epoch, that epoch must not fail the new
+            // connection too, or workers would vote for ever.
+            Heard::OnLink(epoch) => Known { epoch: epoch.max(of_vote), has_caught_up: false },
+        };
+        let sentinels = Mutex::new(heard.iter().map(known).collect());
+        Self { of_vote, sentinels, has_failed_over: AtomicBool::new(false) }
     }
 
     /// Records the answer of the sentinel with this number.
-    pub(super) fn record(&self, sentinel: usize, epoch: u64) {
-        let mut latest = lock(&self.latest);
-        let below = latest.iter().filter(|&&known| known < epoch).count();
-        if latest[sentinel] < epoch && below > latest.len() / 2 {
+    pub(super) fn record(&self, number: usize, epoch: u64) {
+        let mut sentinels = lock(&self.sentinels);
+        let below = sentinels.iter().filter(|known| known.epoch < epoch).count();
+        let is_above_majority = below > sentinels.len() / 2;
+        let known = &mut sentinels[number];
+        let catches_up = epoch == self.of_vote && !known.has_caught_up;
+        if epoch != known.epoch && is_above_majority && !catches_up {
             self.has_failed_over.store(true, Ordering::Relaxed);
         }
-        latest[sentinel] = epoch;
+        known.epoch = epoch;
+        known.has_caught_up |= catches_up;
     }
 
     pub(super) fn has_failed_over(&self) -> bool {
@@ -56,20 +83,33 @@ mod tests {
 
     /// A word such as `a5` is an answer of one of the sentinels `a`, `b` and `c`, with its epoch.
     #[test]
-    fn only_a_rise_above_a_majority_is_a_failover() {
-        for (of_vote, answers, is_last_a_failover) in [
-            (0, "a1", true),
-            (5, "a5 b5 c5 c6", true),
-            // All are set up from scratch, or all but one that stays down.
-            (1, "a0 b0 c0 a1", true),
-            (5, "a0 b0 b1", true),
+    fn only_a_change_to_an_epoch_above_a_majority_is_a_failover() {
+        use Heard::{InVote, OnLink};
+        let all = |epoch| (epoch, [InVote(epoch); 3]);
+        let won_alone = (5, [InVote(5), InVote(0), InVote(0)]);
+        let without_a = (0, [OnLink(5), InVote(0), InVote(0)]);
+        for ((of_vote, heard), answers, is_last_a_failover) in [
+            (all(0), "a1", true),
+            (all(5), "a5 b5 c5 c6", true),
+            ((5, [OnLink(0), InVote(5), InVote(5)]), "a6", true),
+            // All are set up from scratch, whether or not the first has answered since.
+            (all(1), "a0 b0 c0 a1", true),
+            (all(5), "a0 b0 b1", true),
+            (all(5), "b0 c0 a1", true),
             // The winner of the vote answers last, and then first.
-            (5, "b0 c0 a5 a5 b0 c0 a5", false),
-            (5, "b0 c0 a5 a6", true),
+            (won_alone, "b0 c0 a5 a5 b0 c0 a5", false),
+            (won_alone, "b0 c0 a5 a6", true),
+            // The others catch up with a failover that the vote has known of, but only once.
+            ((6, [InVote(6), InVote(5), InVote(5)]), "a6 b5 c5 b6 c6", false),
+            ((6, [InVote(6), OnLink(5), OnLink(5)]), "a6 b5 c5 b6 c6", false),
+            ((1, [InVote(1), InVote(0), InVote(0)]), "b1 c1 a0 b0 c0 b1", true),
+            // The vote has given up on a sentinel that answers on its link.
+            (without_a, "a5 b0 c0 a5", false),
+            (without_a, "a5 b5", true),
             // The sentinels are replaced one by one.
-            (5, "a0 a5 b0 b5 c0 c5", false),
+            (all(5), "a0 a5 b0 b5 c0 c5", false),
         ] {
-            let epochs = Epochs::new(3, of_vote);
+            let epochs = Epochs::new(of_vote, &heard);
             for answer in answers.split(' ') {
                 assert!(!epochs.has_failed_over(), "before {answer} in {answers}");
                 let (sentinel, epoch) = answer.split_at(1);

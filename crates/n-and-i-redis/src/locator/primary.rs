@@ -59,10 +59,10 @@ pub(super) struct PrimaryConnection {
 impl PrimaryConnection {
     pub(super) fn new(
         connection: MultiplexedConnection,
-        epoch: u64,
+        epochs: Epochs,
         links: Arc<[SentinelLink]>,
     ) -> Self {
-        Self { connection, epochs: Arc::new(Epochs::new(links.len(), epoch)), links }
+        Self { connection, epochs: Arc::new(epochs), links }
     }
 
     async fn send_and_check(&mut self, command: &Cmd, interval: Duration) -> RedisResult<Value> {

@@ -46,6 +46,11 @@ impl SentinelLink {
         self.last_epoch.load(Ordering::Relaxed)
     }
 
+    /// Forgets the last epoch, until the sentinel answers on this link again.
+    pub(super) fn forget_epoch(&self) {
+        self.last_epoch.store(0, Ordering::Relaxed);
+    }
+
     /// Asks the sentinel for its epoch, and records the answer in `epochs` under this `number`.
     /// Returns `false` if the sentinel has failed. If it is silent, this waits for ever.
     ///

@@ -145,6 +145,32 @@ async fn a_vote_waits_for_a_slow_sentinel_whose_higher_epoch_has_failed_a_reques
 }
 
 #[tokio::test]
+async fn a_frozen_sentinel_with_a_higher_epoch_does_not_delay_every_vote() {
+    let [server, unrelated] = [(); 2].map(|()| RedisServer::start());
+    let [frozen] = sentinels(&unrelated, 5);
+    let others = sentinels::<2>(&server, 0);
+    let locator = Locator::new(&Sentinel::url_of(&[&frozen, &others[0], &others[1]])).unwrap();
+    others.iter().for_each(Sentinel::suspend);
+    register(&RedisRegistry::from_locator(locator.clone()), HOUR).await.unwrap();
+    others.iter().for_each(Sentinel::resume);
+    frozen.suspend();
+
+    // A vote that waits for the frozen sentinel takes two seconds.
+    let config =
+        AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
+    let quick_vote = async {
+        loop {
+            let start = std::time::Instant::now();
+            locator.server(&config).await.unwrap();
+            if start.elapsed() < Duration::from_secs(1) {
+                break;
+            }
+        }
+    };
+    tokio::time::timeout(HOUR / 60, quick_vote).await.expect("some vote must be quick");
+}
+
+#[tokio::test]
 async fn a_connection_stays_where_it_is_while_only_a_wrong_sentinel_is_alive() {
     let [server, unrelated] = [(); 2].map(|()| RedisServer::start());
     let mut sentinels = sentinels::<3>(&server, 0);
