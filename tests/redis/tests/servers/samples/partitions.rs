@@ -64,9 +64,9 @@ impl Sample {
 
 #[test]
 fn the_owners_in_a_stored_table_renew_their_partitions_and_can_leave() {
-    for (mut sample, expected) in [
-        (Sample::new(FORMAT_2, 30, 12), ["0-5", "6-11"]),
-        (Sample::new(FORMAT_6, 1, 2), ["1", "0"]),
+    for (mut sample, expected, note_number) in [
+        (Sample::new(FORMAT_2, 30, 12), ["0-5", "6-11"], 0),
+        (Sample::new(FORMAT_6, 1, 2), ["1", "0"], 1),
     ] {
         let before = sample.read();
         sample.now = before.last_request.as_micros() + 1;
@@ -79,7 +79,8 @@ fn the_owners_in_a_stored_table_renew_their_partitions_and_can_leave() {
             let answer = sample.lease(&request);
             let Answer::Renewed(renewed) = answer else { panic!("{answer:?}") };
             assert_eq!(renewed.has.unwrap().partitions.to_string(), expected);
-            assert_eq!(renewed.note, worker.note.as_ref().map_or(0, Note::number));
+            assert_eq!(renewed.note, note_number);
+            assert_eq!(worker.note.as_ref().map_or(0, Note::number), note_number);
 
             if worker.id == before.workers[1].id {
                 request.number += 1;
