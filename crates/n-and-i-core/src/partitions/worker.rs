@@ -71,7 +71,7 @@
 //!   and be read right before the call. The clock must keep counting while the system is suspended,
 //!   as `n_and_i::boot_time` does. Never use the wall clock.
 //! - **Give each `Worker` a new random id.** Two workers with the same id would own the same
-//!   partitions. See [`WorkerId`](crate::WorkerId) for how to generate one.
+//!   partitions. See [`WorkerId`] for how to generate one.
 //! - **Match each answer to its request.** Close a connection after a request on it has timed out,
 //!   or the late reply could be mistaken for the reply to the next request. Never pass a reply that
 //!   was meant for an earlier `Worker` to a new one.

@@ -226,6 +226,13 @@ impl Directory {
     /// Applies the reply to a request of the cache. Returns false if it does not fit the request.
     pub(super) fn handle_reply(&mut self, now: Instant, reply: &ViewReply) -> bool {
         let are_recent = self.schedule.are_owners_recent(now);
+        // A store can keep an unused table, which a read shows but a request for the version does
+        // not. If the cache already shows that the group has expired, another read would add nothing.
+        if matches!((reply, &self.asked), (ViewReply::NoGroup, Asked::Version))
+            && let Some(version) = self.schedule.expired_version()
+        {
+            return self.handle_reply(now, &ViewReply::Version(version));
+        }
         match reply {
             ViewReply::Version(version) if matches!(self.asked, Asked::Version) => {
                 self.pacing.handle_short_reply(now);

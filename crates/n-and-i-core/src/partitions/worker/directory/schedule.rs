@@ -139,6 +139,11 @@ impl RefreshSchedule {
         now < self.leased_until
     }
 
+    /// Returns the version of the cached view, if that view shows an expired group.
+    pub(super) fn expired_version(&self) -> Option<ViewVersion> {
+        if self.has_expired { self.version } else { None }
+    }
+
     /// Returns the timeout of the request in flight. A large view can be slow to read, so a read is
     /// allowed twice as long as the previous read took, within limits.
     pub(super) fn timeout(&self) -> Duration {
