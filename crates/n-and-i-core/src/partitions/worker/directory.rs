@@ -226,8 +226,10 @@ impl Directory {
     /// Applies the reply to a request of the cache. Returns false if it does not fit the request.
     pub(super) fn handle_reply(&mut self, now: Instant, reply: &ViewReply) -> bool {
         let are_recent = self.schedule.are_owners_recent(now);
-        // A store can keep an unused table, which a read shows but a request for the version does
-        // not. If the cache already shows that the group has expired, another read would add nothing.
+        // Some stores keep the table of a group that has long expired. They report no group when
+        // asked for its version, but still return the table in a read. If the cache already shows
+        // the expired group, treat that reply as an unchanged version. Otherwise we would forget the
+        // view, and read the same table over and over.
         if matches!((reply, &self.asked), (ViewReply::NoGroup, Asked::Version))
             && let Some(version) = self.schedule.expired_version()
         {

@@ -39,8 +39,8 @@ struct Migration {
     has_registered: bool,
 }
 
-/// How far the [search](super::search) for the old group has come. A request that fails or times out
-/// keeps this progress.
+/// How far the [search](super::search) for the old group has come. A request that fails or times
+/// out keeps this progress.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Search {
     NotFound,
@@ -60,13 +60,13 @@ impl<R, O> Guarded<R, O> {
     }
 
     /// Returns whether the worker has taken over from the old group. Returns `None` for a gateway,
-    /// and for a worker that has not made a request yet.
+    /// and for a worker that has no guard yet.
     pub(super) fn has_taken_over(&self) -> Option<bool> {
         self.migration.get().map(|migration| lock(migration).guard.may_own())
     }
 
-    /// Returns the worker's state, and creates it on the worker's first request. The new guard
-    /// joins the old registry under the id that `guard_id` returns.
+    /// Returns the worker's state, and creates it on the first call. The new guard joins the old
+    /// registry under the id that `guard_id` returns.
     fn migration(
         &self,
         group: &Group,
