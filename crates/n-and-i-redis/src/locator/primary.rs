@@ -31,6 +31,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -54,15 +55,22 @@ pub(super) struct PrimaryConnection {
     pub(super) connection: MultiplexedConnection,
     epochs: Arc<Epochs>,
     links: Arc<[SentinelLink]>,
+    /// The most answers that the next request waits for.
+    ///
+    /// The first request waits for no more sentinels than have answered in the vote. The vote has
+    /// just used up a part of that request's timeout to wait for the others. If the request then
+    /// timed out, the connection would be dropped, and every later vote could end in the same way.
+    most_answers: Arc<AtomicUsize>,
 }
 
 impl PrimaryConnection {
     pub(super) fn new(
         connection: MultiplexedConnection,
         epochs: Epochs,
+        voters: usize,
         links: Arc<[SentinelLink]>,
     ) -> Self {
-        Self { connection, epochs: Arc::new(epochs), links }
+        Self { connection, epochs: Arc::new(epochs), links, most_answers: Arc::new(voters.into()) }
     }
 
     async fn send_and_check(&mut self, command: &Cmd, interval: Duration) -> RedisResult<Value> {
@@ -80,7 +88,8 @@ impl PrimaryConnection {
         // Wait only for a majority. One frozen sentinel would otherwise delay every reply, and with
         // pairs, a delay that comes and goes makes workers overtake each other.
         let majority = self.links.len() / 2 + 1;
-        if let Some(checked) = timeout(patience(interval), answers.wait_for(majority)).await {
+        let enough = majority.min(self.most_answers.swap(majority, Ordering::Relaxed));
+        if let Some(checked) = timeout(patience(interval), answers.wait_for(enough)).await {
             checked?;
         }
         Ok(reply)

@@ -198,16 +198,19 @@ async fn one_live_sentinel_is_enough_for_a_worker_with_a_short_timeout() {
     let dead = Port::claim();
     let url = Sentinel::url_of(&[&frozen, &also_frozen, &live])
         .replace("//", &format!("//127.0.0.1:{},", dead.number()));
-    let registry = RedisRegistry::from_locator(n_and_i_redis::Locator::new(&url).unwrap());
-    // Like a worker, cancel each request long before the wait for the frozen sentinels is over.
-    let requests = async {
-        loop {
-            if let Ok(result) = timeout(Duration::from_millis(400), register(&registry)).await {
-                return result;
+    // Like a worker, cancel each request long before the vote has given up on the frozen sentinels.
+    // The shorter timeout never leaves time to wait for them again after the vote.
+    for request_timeout in [400, 180].map(Duration::from_millis) {
+        let registry = RedisRegistry::from_locator(n_and_i_redis::Locator::new(&url).unwrap());
+        let requests = async {
+            loop {
+                if let Ok(result) = timeout(request_timeout, register(&registry)).await {
+                    return result;
+                }
             }
-        }
-    };
-    timeout(LIMIT, requests).await.expect("a request gets through").unwrap();
+        };
+        timeout(LIMIT, requests).await.expect("a request must get through").unwrap();
+    }
 }
 
 /// Starts a stand-in for a sentinel, which names these servers in turn and then keeps to the last.
