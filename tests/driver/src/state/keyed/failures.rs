@@ -1,5 +1,8 @@
 //! A storage that fails: who is told what, and that no other key suffers.
 
+use std::error::Error;
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -80,7 +83,8 @@ async fn a_failed_load_fails_only_the_callers_that_waited_for_it() {
         };
         let (read, update, ()) = tokio::join!(get(&state, 1), add(&state, 1, 1), neighbour);
         for error in [read.unwrap_err(), update.unwrap_err()] {
-            assert_eq!(error.to_string(), format!("the key could not be loaded: {cause}"));
+            assert_eq!(error.to_string(), "the key could not be loaded");
+            assert_eq!(error.source().unwrap().to_string(), cause);
             assert!(!error.may_be_stored());
         }
         pass(1.0).await;
@@ -89,6 +93,16 @@ async fn a_failed_load_fails_only_the_callers_that_waited_for_it() {
 
         database.lock().load_faults.clear();
         assert_eq!(add(&state, 1, 1).await.unwrap(), 1);
+    }
+}
+
+#[test]
+fn the_storages_error_is_the_source_and_not_a_part_of_the_message() {
+    for variant in [StateError::LoadFailed, StateError::NotStored, StateError::MaybeStored] {
+        let error = variant(Arc::new(io::Error::other("role billing_prod may not log in")));
+        assert!(!format!("{error} {error:#}").contains("billing_prod"), "{error}");
+        let cause = error.source().unwrap().downcast_ref::<io::Error>().unwrap();
+        assert!(cause.to_string().contains("billing_prod"));
     }
 }
 
