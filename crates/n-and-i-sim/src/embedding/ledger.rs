@@ -18,6 +18,7 @@ use std::time::Duration;
 use n_and_i::IdempotencyKey;
 use n_and_i_core::WorkerId;
 
+use super::advice::Interface;
 use super::cases::Case;
 use super::failure::{Details, Failure, Problem};
 use super::leases::Breach;
@@ -34,8 +35,9 @@ pub(super) struct Ledger {
     /// stepped back.
     pub(super) behind_until: Option<u64>,
     pub(super) has_lost_data: bool,
+    /// What the loop drives, as far as its requests have shown.
+    pub(super) interface: Interface,
     now: u64,
-    has_partitions: bool,
     interval: u64,
     tasks: Vec<Task>,
     ids: BTreeMap<Identity, usize>,
@@ -102,8 +104,12 @@ impl Ledger {
             disturbed_until: 0,
             behind_until: None,
             has_lost_data: false,
+            interface: if expected.has_partitions() {
+                Interface::Worker
+            } else {
+                Interface::Unknown
+            },
             now: 0,
-            has_partitions: expected.has_partitions(),
             interval: nanos(expected.group.interval()),
             tasks: (0..expected.tasks).map(|_| Task::default()).collect(),
             ids: BTreeMap::new(),
@@ -117,13 +123,17 @@ impl Ledger {
         self.now
     }
 
+    fn has_partitions(&self) -> bool {
+        self.interface == Interface::Worker
+    }
+
     pub(super) fn tasks(&self) -> &[Task] {
         &self.tasks
     }
 
     /// Returns the task's name in messages: `partition 3`, or `task 3` with pairs.
     pub(super) fn name(&self, task: usize) -> String {
-        format!("{} {task}", if self.has_partitions { "partition" } else { "task" })
+        format!("{} {task}", if self.has_partitions() { "partition" } else { "task" })
     }
 
     /// Moves the time forward, and applies the actions that have become due.
@@ -243,7 +253,7 @@ impl Ledger {
         // millisecond pushes the token ahead.
         let margin = 2 * self.interval + nanos(Duration::from_secs(1));
         let was_behind = self.behind_until.is_some_and(|until| previous.until <= until + margin);
-        was_behind && (self.has_lost_data || !self.has_partitions)
+        was_behind && (self.has_lost_data || !self.has_partitions())
     }
 
     /// Checks that no other process has used this identity.
@@ -254,7 +264,7 @@ impl Ledger {
                 Identity::Worker(_) => "worker id",
                 Identity::Key(_) => "idempotency key",
             };
-            let tasks = if self.has_partitions { "partitions" } else { "tasks" };
+            let tasks = if self.has_partitions() { "partitions" } else { "tasks" };
             let description = format!(
                 "processes {first} and {process} have the same {what}, so both own the same {tasks}"
             );
@@ -319,9 +329,9 @@ impl Ledger {
 
     pub(super) fn take_failure(&mut self, case: &Case) -> Option<Failure> {
         let Finding { problem, description, timeline } = self.finding.take()?;
-        let has_partitions = self.has_partitions;
+        let interface = self.interface;
         let case = case.clone();
-        Some(Failure(Box::new(Details { problem, description, timeline, has_partitions, case })))
+        Some(Failure(Box::new(Details { problem, description, timeline, interface, case })))
     }
 }
 

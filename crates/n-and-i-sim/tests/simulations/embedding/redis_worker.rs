@@ -6,7 +6,7 @@ use n_and_i::pairs::{Action, Command, RedisWorker};
 use n_and_i::{Config, Instant, Pair, Pairs};
 use n_and_i_sim::embedding::{Failure, Host, LoopTest, Problem, Report};
 
-use super::{assert_caught, cases};
+use super::cases;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const TASKS: u16 = 6;
@@ -20,6 +20,8 @@ enum Mistake {
     PollsLate(Duration),
     /// Exits at a shutdown, without `handle_leave`.
     ExitsWithoutLeaving,
+    IgnoresShutdown,
+    SendsNothing,
 }
 
 struct Service {
@@ -38,7 +40,7 @@ impl Service {
         {
             self.worker.handle_reply(self.host.now(), command, reply);
         }
-        if self.host.is_shutting_down() {
+        if self.host.is_shutting_down() && self.mistake != Mistake::IgnoresShutdown {
             if self.mistake == Mistake::ExitsWithoutLeaving {
                 return None;
             }
@@ -58,6 +60,7 @@ impl Service {
     fn perform_actions(&mut self) -> Option<Instant> {
         loop {
             match self.worker.poll(self.host.now()) {
+                Action::Send(_) if self.mistake == Mistake::SendsNothing => {}
                 Action::Send(command) => self.host.send_command(self.sent.insert(command)),
                 Action::Yield(_) => {
                     let begun = self.worker.begin_pair_job(self.host.now());
@@ -100,6 +103,15 @@ fn with(mistake: Mistake) -> Result<Report, Failure> {
     run(mistake, 100)
 }
 
+/// Also asserts that the message names nothing that only a bare `Machine` has.
+#[track_caller]
+fn assert_caught(result: Result<Report, Failure>, problem: Problem, advice: &str) {
+    let message = super::assert_caught(result, problem, advice).to_string();
+    for name in ["Machine", "Output::", "Lease::", "handle_drained", "poll_timeout", "is_stopped"] {
+        assert!(!message.contains(name), "the message must not have {name:?}");
+    }
+}
+
 #[test]
 fn a_correct_loop_passes() {
     let report = run(Mistake::None, cases(100)).unwrap();
@@ -114,6 +126,16 @@ fn working_without_a_guard_is_caught() {
 #[test]
 fn exiting_without_handle_leave_is_caught() {
     assert_caught(with(Mistake::ExitsWithoutLeaving), Problem::NoHandOff, "`handle_leave`");
+}
+
+#[test]
+fn ignoring_the_shutdown_is_caught() {
+    assert_caught(with(Mistake::IgnoresShutdown), Problem::BrokenLoop, "`handle_leave`");
+}
+
+#[test]
+fn a_loop_that_sends_nothing_is_told_to_send() {
+    super::assert_caught(with(Mistake::SendsNothing), Problem::WorkNotDone, "`Host::send_command`");
 }
 
 /// Each of these delays exceeds the gap, so the lease expires before its renewal.
