@@ -57,8 +57,10 @@ async fn forwarding_headers_restore_the_uri_and_damaged_ones_cannot_change_the_p
 
         damage_values(&mut headers, damage);
         let mut head = received(headers);
-        // A request that counted as a client's could be forwarded in a loop.
-        assert!(marker::read(&mut head, &receiver) != Sender::Client);
+        let sender = marker::read(&mut head, &receiver);
+        // A replica's request that counted as a client's could be forwarded in a loop.
+        assert!(sender != Sender::Client || !head.headers.contains_key("n-and-i-recipient"));
+        assert!(sender == Sender::Replica || head.uri == PATH, "only the right id may set a host");
         assert_eq!(head.uri.path_and_query().unwrap(), PATH);
     });
 }

@@ -23,7 +23,7 @@ use crate::body::Body;
 ///
 /// | error | `grpc-status` |
 /// |---|---|
-/// | [`TimedOut`](Self::TimedOut) | `DEADLINE_EXCEEDED` |
+/// | [`TimedOut`](Self::TimedOut), [`PermitExpired`](Self::PermitExpired) | `DEADLINE_EXCEEDED` |
 /// | [`Broken`](Self::Broken) | `UNKNOWN` |
 /// | [`RequestBody`](Self::RequestBody) | `INTERNAL` |
 /// | [`Lookup`](Self::Lookup), if your own `Key` implementation maps the key to no partition | `INVALID_ARGUMENT` |
@@ -62,6 +62,14 @@ pub enum ForwardError {
         /// The timeout that expired: the layer's, or the `grpc-timeout` of a gRPC call.
         timeout: Duration,
     },
+    /// The handler's [`Permit`](n_and_i::Permit) expired before the response was ready, so the
+    /// layer [cancelled the handler](crate::ForwardLayer::new#when-a-permit-expires). The request
+    /// may have run, and the status is 504.
+    #[error(
+        "the handler was cancelled, because its partition has moved or its lease has expired: the \
+         request may have run (`Config::with_time_to_finish` sets how long a move waits)"
+    )]
+    PermitExpired,
     /// The connection to the owner broke before the response arrived. The request may have run, and
     /// the status is 502.
     #[error("the connection to the owner broke: the request may have run")]
@@ -174,7 +182,7 @@ impl ForwardError {
             Self::BadAddress { .. } | Self::Lookup(_) => StatusCode::INTERNAL_SERVER_ERROR,
             Self::SlowRequestBody { .. } => StatusCode::REQUEST_TIMEOUT,
             Self::Broken(_) => StatusCode::BAD_GATEWAY,
-            Self::TimedOut { .. } => StatusCode::GATEWAY_TIMEOUT,
+            Self::TimedOut { .. } | Self::PermitExpired => StatusCode::GATEWAY_TIMEOUT,
         }
     }
 

@@ -50,7 +50,7 @@ pub(crate) fn is_from_tonic_web(headers: &HeaderMap) -> bool {
 /// Returns the trailers-only response for a call that the layer gives up on.
 pub(crate) fn error_response(error: ForwardError) -> Response<Body> {
     let code = match error {
-        ForwardError::TimedOut { .. } => Code::DeadlineExceeded,
+        ForwardError::TimedOut { .. } | ForwardError::PermitExpired => Code::DeadlineExceeded,
         ForwardError::Broken(_) => Code::Unknown,
         ForwardError::RequestBody => Code::Internal,
         ForwardError::Lookup(LookupError::NoPartition { .. }) => Code::InvalidArgument,

@@ -104,7 +104,7 @@ impl Replica {
     }
 
     pub(crate) fn runs(&self) -> usize {
-        self.rooms.runs.load(Ordering::SeqCst)
+        self.rooms.runs()
     }
 }
 

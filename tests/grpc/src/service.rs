@@ -11,6 +11,7 @@ use bytes::{Buf, BufMut};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt, TryStreamExt};
 use http::uri::PathAndQuery;
+use n_and_i_tokio::routing::Permit;
 use n_and_i_tokio::state::Shard;
 use tonic::body::Body;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
@@ -60,7 +61,13 @@ impl Decoder for Text {
 /// The service. It counts the calls that have begun to run.
 #[derive(Clone, Default)]
 pub(crate) struct Rooms {
-    pub(crate) runs: Arc<AtomicUsize>,
+    runs: Arc<AtomicUsize>,
+}
+
+impl Rooms {
+    pub(crate) fn runs(&self) -> usize {
+        self.runs.load(Ordering::SeqCst)
+    }
 }
 
 impl NamedService for Rooms {
@@ -93,7 +100,8 @@ async fn handle(
     call: Request<Streaming<String>>,
 ) -> Result<Response<Answers>, Status> {
     let (metadata, extensions, messages) = call.into_parts();
-    assert!(extensions.get::<Shard<()>>().is_some(), "a call runs only on the owner");
+    let has_permit = extensions.get::<Arc<Permit>>().is_some();
+    assert!(has_permit || extensions.get::<Shard<()>>().is_some(), "a call runs only on the owner");
     let answer = match method.as_str() {
         "Echo" => return Ok(Response::new(messages.boxed())),
         "Join" => messages.try_collect().await?,

@@ -7,14 +7,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use http::{Request, Response, StatusCode};
+use http::{HeaderValue, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Channel, Full};
 use n_and_i::{Config, MemoryRegistry, Shard};
 use n_and_i_tower::{Body, ForwardError, ForwardLayer};
 use tokio::time::{Instant, sleep};
 use tower::{Layer, ServiceExt, service_fn};
 
-use crate::group::{Group, OutOfRange, hand_over, key_of, layer, status_and_text};
+use crate::group::{
+    Group, MARKER, OutOfRange, RECIPIENT, hand_over, id_of, key_of, layer, status_and_text,
+};
 use crate::servers::never_local;
 use crate::transport::{send, sized};
 
@@ -72,19 +74,23 @@ async fn a_negative_id_has_an_owner() {
 
 #[tokio::test(start_paused = true)]
 async fn a_misdirected_request_is_not_forwarded_again_but_retried_until_the_deadline() {
-    let (_owner, forward) = Group::with_owner("a:1").await;
+    let group = Group::new();
+    let (_owner, bystander) = (group.owner("a:1").await, group.bystander());
+    let forward = layer(&bystander);
     let receiver = forward.clone().with_client(service_fn(never_local));
     let start = Instant::now();
     let (status, text) = ask(&delivering(forward.clone(), &receiver), "/key").await;
     assert_eq!((status.as_u16(), start.elapsed()), (503, TIMEOUT));
     assert!(text.ends_with("another worker answers at the owner's address"), "{text}");
 
-    // A request need not name its recipient.
-    let unnamed = receiver.layer(service_fn(handler)).map_request(|mut request: Request<Body>| {
-        request.headers_mut().remove("n-and-i-recipient").unwrap();
-        request
-    });
-    let (status, text) = ask(&forward.with_client(unnamed), "/key").await;
+    // The request names the receiver, which does not own the key.
+    let id = HeaderValue::try_from(id_of(bystander.handle()).await).unwrap();
+    let named =
+        receiver.layer(service_fn(handler)).map_request(move |mut request: Request<Body>| {
+            request.headers_mut().insert(RECIPIENT, id.clone()).unwrap();
+            request
+        });
+    let (status, text) = ask(&forward.with_client(named), "/key").await;
     assert!(status == 503 && text.ends_with("does not own the key"), "{text}");
 }
 
@@ -116,9 +122,12 @@ async fn by_default_a_body_of_up_to_1_mib_is_sent_again() {
 
 #[tokio::test(start_paused = true)]
 async fn a_receiver_reads_a_refused_body_for_two_seconds_so_that_the_connection_is_not_reset() {
-    let receiver = layer(&Group::new().bystander()).layer(service_fn(never_local));
+    let bystander = Group::new().bystander();
+    let id = id_of(bystander.handle()).await;
+    let receiver = layer(&bystander).layer(service_fn(never_local));
     let (mut sender, body) = Channel::<bytes::Bytes>::new(1);
-    let request = Request::post("/key").header("n-and-i-forwarded", "/").body(body).unwrap();
+    let request =
+        Request::post("/key").header(MARKER, "/").header(RECIPIENT, id).body(body).unwrap();
     assert_eq!(receiver.oneshot(request).await.unwrap().status(), 421);
     for _ in 0..3 {
         sleep(SECOND * 65 / 100).await;
@@ -146,10 +155,14 @@ async fn a_handlers_own_421_is_passed_on() {
 async fn a_response_with_the_forwarding_header_is_no_refusal_unless_its_status_is_421() {
     let (_owner, forward) = Group::with_owner("a:1").await;
     // An outer layer on the owner may copy a request's headers into the response.
-    let mirror = service_fn(async |_| {
-        Response::builder().header("n-and-i-forwarded", "/").body(Body::default())
+    let mirror = service_fn(async |request: Request<Body>| {
+        let mut response = Response::new(Body::default());
+        *response.headers_mut() = request.headers().clone();
+        Ok::<_, Infallible>(response)
     });
-    assert_eq!(ask(&forward.with_client(mirror), "/key").await.0, 200);
+    let response = send(&forward.with_client(mirror), post("/key")).await;
+    assert_eq!(response.status(), 200);
+    assert!(response.headers().is_empty(), "the client must not learn the owner's id");
 }
 
 #[tokio::test(start_paused = true)]

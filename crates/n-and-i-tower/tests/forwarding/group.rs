@@ -5,10 +5,14 @@ use std::time::Duration;
 use http::request::Parts;
 use http::{Response, StatusCode};
 use http_body_util::BodyExt;
-use n_and_i::{BoxError, Config, Handle, Key, Partitions, Peers, Registry, Shards};
+use n_and_i::{BoxError, Config, Handle, Key, Partitions, Peers, Registry, Shards, WorkerId};
+use n_and_i_test_support::eventually_async;
 use n_and_i_tokio::{TestRegistry, Tokio, discover_on};
 use n_and_i_tower::ForwardLayer;
 use tokio::time::{Instant, sleep};
+
+pub(crate) const MARKER: &str = "n-and-i-forwarded";
+pub(crate) const RECIPIENT: &str = "n-and-i-recipient";
 
 /// The state of the partition is its worker's address.
 pub(crate) type Worker = Shards<String>;
@@ -86,6 +90,15 @@ pub(crate) async fn until_owner_of_first_partition(worker: &Handle) {
         assert!(Instant::now() < deadline, "the worker does not get the partition");
         sleep(Duration::from_millis(10)).await;
     }
+}
+
+/// Returns a worker's id as replicas write and parse it, including those of the last release.
+pub(crate) async fn id_of(worker: &Handle) -> String {
+    let id = eventually_async("the worker has started", || worker.worker_id()).await;
+    let digits = id.to_string();
+    let number = u128::from_str_radix(&digits, 16).unwrap();
+    assert_eq!((WorkerId::from_u128(number), format!("{number:032x}")), (id, digits.clone()));
+    digits
 }
 
 /// Moves the partition from its owner to a drained worker.

@@ -16,7 +16,9 @@ use tokio::time::{Instant, sleep};
 use tower::{ServiceExt, service_fn};
 
 use crate::decisions::ask;
-use crate::group::{Group, key_of, status_and_text, until_owner_of_first_partition};
+use crate::group::{
+    Group, MARKER, RECIPIENT, id_of, key_of, status_and_text, until_owner_of_first_partition,
+};
 use crate::transport::send;
 
 const ADDRESSES: [&str; 3] = ["a:1", "b:1", "c:1"];
@@ -133,7 +135,9 @@ async fn an_owner_that_has_never_served_refuses_a_forwarded_request_after_half_o
     let peers = Group::new().discover("a:1", 1);
     until_owner_of_first_partition(&peers.handle()).await;
     let owner = typed_layer(KeyedState::new(peers.handle(), MemoryStorage::new()));
-    let request = Request::post("/7").header("n-and-i-forwarded", "/").body(Body::default());
+    let id = id_of(&peers.handle()).await;
+    let request =
+        Request::post("/7").header(MARKER, "/").header(RECIPIENT, id).body(Body::default());
     let started_at = Instant::now();
     let response = send(&owner, request.unwrap()).await;
     assert_eq!((response.status().as_u16(), started_at.elapsed()), (421, TIMEOUT / 2));

@@ -9,15 +9,14 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::Request;
-use n_and_i::{KeyedState, MemoryStorage, WorkerId};
-use n_and_i_test_support::eventually_async;
+use n_and_i::{KeyedState, MemoryStorage};
 use n_and_i_tower::{ForwardLayer, Miss};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use crate::clock::PacedClock;
-use crate::group::{Group, Worker, layer, until_owner_of_first_partition};
+use crate::group::{Group, MARKER, RECIPIENT, id_of, layer, until_owner_of_first_partition};
 use crate::servers::{front, listen};
 
 macro_rules! sample {
@@ -36,9 +35,6 @@ const NOT_OWNER: &str = sample!("refusal-not-owner");
 const NOT_SERVED: &str = sample!("refusal-not-served");
 const OTHER_WORKER: &str = sample!("refusal-other-worker");
 const SUCCESS: &str = "HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\ndone";
-
-const MARKER: &str = "n-and-i-forwarded";
-const RECIPIENT: &str = "n-and-i-recipient";
 
 /// An HTTP/1.1 request or response.
 #[derive(Clone, Debug, PartialEq)]
@@ -105,15 +101,6 @@ impl Message {
     }
 }
 
-/// Returns a worker's id as the last release writes and parses it.
-async fn id_of(worker: &Worker) -> String {
-    let id = eventually_async("the worker has started", || worker.handle().worker_id()).await;
-    let digits = id.to_string();
-    let number = u128::from_str_radix(&digits, 16).unwrap();
-    assert_eq!((WorkerId::from_u128(number), format!("{number:032x}")), (id, digits.clone()));
-    digits
-}
-
 /// A current replica, whose handler answers with the URI, the host and the body that it sees.
 struct Receiver {
     address: String,
@@ -177,7 +164,7 @@ async fn previous_owner(
 #[tokio::test(start_paused = true)]
 async fn the_owner_runs_a_request_of_the_last_release_with_its_original_uri() {
     let owner = Group::new().owner("a:1").await;
-    let id = id_of(&owner).await;
+    let id = id_of(owner.handle()).await;
     let _clock = PacedClock::start();
     let receiver = Receiver::start(layer(&owner)).await;
 
@@ -214,7 +201,7 @@ async fn the_owner_refuses_a_request_for_another_worker_as_the_last_release_expe
 async fn a_replica_that_is_not_the_owner_refuses_as_the_last_release_expects() {
     let group = Group::new();
     let (_owner, bystander) = (group.owner("a:1").await, group.bystander());
-    let request = Message::parse(REQUEST).await.with(RECIPIENT, &id_of(&bystander).await);
+    let request = Message::parse(REQUEST).await.with(RECIPIENT, &id_of(bystander.handle()).await);
     let _clock = PacedClock::start();
     Receiver::start(layer(&bystander)).await.assert_refuses(&request, NOT_OWNER).await;
 }
@@ -238,7 +225,7 @@ async fn a_request_is_marked_for_the_last_release_and_retried_after_each_of_its_
     {
         let (address, mut received) = previous_owner(refusal, 1).await;
         let (owner, forward) = Group::with_owner(&address).await;
-        let expected = Message::parse(sample).await.with(RECIPIENT, &id_of(&owner).await);
+        let expected = Message::parse(sample).await.with(RECIPIENT, &id_of(owner.handle()).await);
         let _clock = PacedClock::start();
         let response = expected.original().send_to(&front(forward).await).await;
         assert_eq!((response.status(), &*response.body), ("200", "done"), "{refusal}");
@@ -260,7 +247,7 @@ async fn a_request_is_marked_for_the_last_release_and_retried_after_each_of_its_
 async fn at_the_header_limit_the_recipient_is_joined_to_the_marker_as_the_last_release_reads_it() {
     let (address, mut received) = previous_owner(NOT_OWNER, 0).await;
     let (owner, forward) = Group::with_owner(&address).await;
-    let joined = format!("https://shop.example/?recipient={}", id_of(&owner).await);
+    let joined = format!("https://shop.example/?recipient={}", id_of(owner.handle()).await);
     let mut request = Message::parse(WITH_ORIGIN).await.original();
     for number in request.headers.len()..99 {
         request = request.with(&format!("x-{number}"), "1");

@@ -22,7 +22,10 @@ use tower::{Layer, ServiceExt, service_fn};
 use crate::bodies::{End, Script, receive};
 use crate::clock::PacedClock;
 use crate::decisions::{ask, delivering, handler};
-use crate::group::{Group, Worker, crash, hand_over, layer, until_owner_of_first_partition};
+use crate::group::{
+    Group, MARKER, RECIPIENT, Worker, crash, hand_over, id_of, layer,
+    until_owner_of_first_partition,
+};
 use crate::replies::Reply;
 use crate::servers::{front, listen};
 use crate::transport::{self, Ending, send};
@@ -372,7 +375,8 @@ async fn an_owner_that_is_still_loading_buffers_only_256_kib_of_a_forwarded_uplo
     let peers = Group::new().discover("a:1", 1);
     until_owner_of_first_partition(&peers.handle()).await;
     let loading = layer(&Worker::new(peers.handle()));
-    let (_upload, read) = spawn_upload(&loading, 128, &[("n-and-i-forwarded", "/")]);
+    let id = id_of(&peers.handle()).await;
+    let (_upload, read) = spawn_upload(&loading, 128, &[(MARKER, "/"), (RECIPIENT, &id)]);
     sleep(SECOND).await;
     assert_eq!(read.load(Ordering::SeqCst), 16);
 }
@@ -408,12 +412,13 @@ async fn a_body_keeps_its_trailers_when_it_is_read_ahead_prefetched_or_replayed(
 #[tokio::test(start_paused = true)]
 async fn only_a_small_body_of_known_length_is_read_before_the_handler_runs() {
     let owner = Group::new().owner("a:1").await;
+    let id = id_of(owner.handle()).await;
     let announced = |length| Body::new(Script::new(&[], End::Stall).with_length(length));
     for is_forwarded in [false, true] {
         let request = |method: &str, body: Body| {
             let mut request = Request::builder().method(method).uri("/key");
             if is_forwarded {
-                request = request.header("n-and-i-forwarded", "/");
+                request = request.header(MARKER, "/").header(RECIPIENT, &id);
             }
             request.body(body).unwrap()
         };
