@@ -1,9 +1,10 @@
 //! The HTTP interface. Any replica can list the auctions. A request about a single auction is
 //! forwarded to the replica that owns it.
 
+use axum::extract::{Path, State};
 use axum::http::{StatusCode, Uri};
-use axum::{Router, extract::State, response::Result, routing::get};
-use n_and_i_tower::{ForwardLayer, state_response};
+use axum::{Router, response::Result, routing::get};
+use n_and_i_tower::{ForwardLayer, key_after, state_response};
 
 use crate::auction::{Auction, Refusal};
 use crate::{Auctions, schedule::now};
@@ -12,8 +13,7 @@ const LIST: &str = "SELECT key FROM public.auctions
     WHERE key > $1 AND value ->> 'phase' <> 'empty' ORDER BY key LIMIT 100";
 
 pub(crate) fn router(auctions: Auctions, db: sqlx::PgPool) -> Router {
-    let forward =
-        ForwardLayer::for_state(auctions.clone(), |head| name(&head.uri).ok().map(String::from));
+    let forward = ForwardLayer::for_state(auctions.clone(), key_after("/auctions/"));
     Router::new()
         .route("/auctions", get(list).with_state(db))
         .route("/auctions/{name}", get(show).put(create).post(bid).delete(delete))
@@ -22,10 +22,8 @@ pub(crate) fn router(auctions: Auctions, db: sqlx::PgPool) -> Router {
         .with_state(auctions)
 }
 
-/// Extracts the auction's name, which is its key. The forwarding layer and the handlers both use
-/// this function, so that they cannot decode the key differently.
-fn name(uri: &Uri) -> Result<&str, Refusal> {
-    let name = uri.path().strip_prefix("/auctions/").unwrap_or_default();
+/// Returns an auction's name, which is its key, if that name is valid.
+fn valid(name: &str) -> Result<&str, Refusal> {
     if !(1..=64).contains(&name.len()) || !name.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
         return Err((StatusCode::BAD_REQUEST, "a name must be 1 to 64 ASCII letters or digits"));
     }
@@ -35,30 +33,32 @@ fn name(uri: &Uri) -> Result<&str, Refusal> {
 async fn list(State(db): State<sqlx::PgPool>, uri: Uri) -> Result<String> {
     let after = uri.query().and_then(|query| query.strip_prefix("after=")).unwrap_or_default();
     let names = sqlx::query_scalar::<_, String>(LIST).bind(after).fetch_all(&db).await;
-    Ok(names.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?.join("\n"))
+    // Keep the database's error from the client, because it can name a role, a table or a server.
+    let names = names.inspect_err(|error| tracing::warn!(%error, "list failed"));
+    Ok(names.or(Err((StatusCode::SERVICE_UNAVAILABLE, "cannot list the auctions")))?.join("\n"))
 }
 
-async fn show(auctions: State<Auctions>, uri: Uri) -> Result<String> {
-    Ok(auctions.read_str(name(&uri)?, Auction::to_json).await.map_err(state_response)??)
+async fn show(auctions: State<Auctions>, name: Path<String>) -> Result<String> {
+    Ok(auctions.read_str(valid(&name)?, Auction::to_json).await.map_err(state_response)??)
 }
 
-async fn create(auctions: State<Auctions>, uri: Uri, body: String) -> Result<()> {
+async fn create(auctions: State<Auctions>, name: Path<String>, body: String) -> Result<()> {
     let ends_at =
         body.parse().or(Err((StatusCode::BAD_REQUEST, "send the end in Unix seconds")))?;
-    let update = auctions.update_str(name(&uri)?, |auction| auction.create(ends_at));
+    let update = auctions.update_str(valid(&name)?, |auction| auction.create(ends_at));
     Ok(update.await.map_err(state_response)??)
 }
 
-async fn bid(auctions: State<Auctions>, uri: Uri, body: String) -> Result<()> {
+async fn bid(auctions: State<Auctions>, name: Path<String>, body: String) -> Result<()> {
     let (price, bidder) = body.split_once(' ').unwrap_or_default();
     let price = price.parse().or(Err((StatusCode::BAD_REQUEST, "send a price and a bidder")))?;
     // Read the clock in the closure, which can run many seconds after the request has arrived.
-    let update = auctions.update_str(name(&uri)?, |auction| auction.bid(bidder, price, now()));
+    let update = auctions.update_str(valid(&name)?, |auction| auction.bid(bidder, price, now()));
     Ok(update.await.map_err(state_response)??)
 }
 
-async fn delete(auctions: State<Auctions>, uri: Uri) -> Result<()> {
-    let update = auctions.update_str(name(&uri)?, |auction| {
+async fn delete(auctions: State<Auctions>, name: Path<String>) -> Result<()> {
+    let update = auctions.update_str(valid(&name)?, |auction| {
         auction.delete(now());
         Ok(())
     });

@@ -95,6 +95,7 @@ fn an_auction_closes_on_time_and_can_be_deleted_recreated_and_purged() {
         ("PUT", "/lamp", FAR_FUTURE, 200),
         ("POST", "/lamp", "30 ann", 200),
         ("POST", "/lamp", "30 ann", 200),
+        ("POST", "/l%61mp", "30 ann", 200),
         ("POST", "/lamp", "30 bob", 409),
         ("POST", "/lamp", "40 nul\0", 400),
         ("PUT", "/nul%00", FAR_FUTURE, 400),
@@ -147,6 +148,23 @@ fn a_sweep_does_not_wait_for_a_locked_auction() {
 
     drop(lock);
     await_rows(&service, "due IS NOT NULL", 0);
+}
+
+#[test]
+fn the_databases_error_reaches_the_log_but_not_the_client() {
+    let service = start(1);
+    let replica = &service.replicas[0];
+    service.sql("ALTER TABLE auctions RENAME TO elsewhere");
+    for (path, answer, event) in [
+        ("/auctions", "cannot list the auctions", "list failed"),
+        ("/auctions/lamp", "the key could not be loaded", "key not loaded"),
+    ] {
+        eventually(answer, || {
+            let reply = http::call(&replica.address, "GET", path, "").unwrap();
+            assert!(reply.status >= 500 && !reply.body.contains("does not exist"), "{reply:?}");
+            (reply.body == answer && replica.has_logged(event, "does not exist")).then_some(())
+        });
+    }
 }
 
 #[test]

@@ -26,6 +26,12 @@ impl Replica {
         eventually("the replica listens", || http::partitions(&address));
         Self { address, process }
     }
+
+    /// Returns whether the replica has logged the event `message` with `cause` in it exactly once.
+    pub(super) fn has_logged(&self, message: &str, cause: &str) -> bool {
+        let lines = self.process.lines();
+        lines.iter().any(|line| line.contains(message) && line.matches(cause).count() == 1)
+    }
 }
 
 /// Waits until the replicas have equal shares of this many partitions.
