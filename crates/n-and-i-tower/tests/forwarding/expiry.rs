@@ -70,8 +70,8 @@ async fn serve_pair(routes: Router) -> [(Handle, String); 2] {
         let config = Config::new("test", SECOND).unwrap().with_partitions(1).unwrap();
         let config = config.with_address(&address).unwrap().with_time_to_finish(SECOND / 2);
         let worker = reading_changes(paused::join(server.registry(), config));
-        let router = routes.clone().layer(ForwardLayer::new(worker.clone(), key_of));
-        tokio::spawn(axum::serve(listener, router).into_future());
+        let service = routes.clone().layer(ForwardLayer::new(worker.clone(), key_of));
+        tokio::spawn(axum::serve(listener, service).into_future());
         sleep(5 * SECOND).await;
         (worker, address)
     };
