@@ -9,6 +9,7 @@ use n_and_i_tower::{ForwardLayer, key_after, state_response};
 use crate::auction::{Auction, Refusal};
 use crate::{Auctions, schedule::now};
 
+/// Selects one page of names. Each page starts after the last name of the previous page.
 const LIST: &str = "SELECT key FROM public.auctions
     WHERE key > $1 AND value ->> 'phase' <> 'empty' ORDER BY key LIMIT 100";
 

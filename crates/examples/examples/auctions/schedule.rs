@@ -10,6 +10,10 @@ use crate::Auctions;
 /// Selects the auctions that are due to close. The query has no `LIMIT`, because auctions that keep
 /// failing to close would fill the result and crowd out the others. It skips locked rows, because
 /// the sweep would otherwise have to wait for their saves to time out.
+///
+/// The query keeps the due rows locked until the server has sent all of them. So if a worker
+/// freezes while it receives a very long list, the rows stay locked, and their next owner cannot
+/// close these auctions.
 const DUE: &str = "SELECT key FROM public.auctions WHERE due <= $1 AND partition = ANY($2)
     FOR NO KEY UPDATE SKIP LOCKED";
 /// Removes the rows of auctions that were deleted over a day ago. A deleted auction keeps an empty

@@ -4,6 +4,7 @@ CREATE TABLE public.auctions (
     key text PRIMARY KEY,
     version bigint NOT NULL,
     value json NOT NULL,
+    -- This is how n-and-i maps a text key to one of 31 partitions.
     partition int GENERATED ALWAYS AS (('x' || left(md5(key), 7))::bit(28)::int % 31) STORED,
     due bigint GENERATED ALWAYS AS
         (CASE value ->> 'phase' WHEN 'open' THEN (value ->> 'ends_at')::bigint END) STORED,
