@@ -9,8 +9,8 @@ use std::thread;
 
 use n_and_i::{SaveError, Storage};
 
-use super::{Counters, save};
-use crate::{Database, pool};
+use super::{Counters, save, version_of};
+use crate::{Database, ask, execute, pool};
 
 const SHUTDOWN: &str = "terminating connection due to administrator command";
 const LOST_SERVER: &str = "error receiving data from server: SocketError";
@@ -33,11 +33,14 @@ async fn a_save_that_pgcat_has_not_passed_on_is_sent_again() {
 async fn a_save_whose_reply_pgcat_has_lost_is_stored_once_and_reported_as_unknown() {
     let database = Database::new();
     let (proxy, storage) = Proxy::in_front_of(&database).await;
-    let from = save(&storage, 7, 0, None).await.unwrap();
+    let admin = database.pool(1);
+    execute(&admin, "INSERT INTO counters VALUES (7, 1, '0')").await;
+    let from = version_of(&storage, 7).await;
     proxy.fail_next(Message::Reply, LOST_SERVER);
     let saved = save(&storage, 7, 1, from).await;
     assert!(matches!(saved, Err(SaveError::Unknown(_))), "{saved:?}");
-    assert_eq!(storage.load(&7).await.unwrap(), (1, from.map(|version| version + 1)));
+    assert_eq!(storage.load(&7).await.unwrap().0, 1);
+    assert_eq!(ask(&admin, "SELECT version::text FROM counters").await, "2");
 }
 
 #[derive(Clone, Copy, PartialEq)]

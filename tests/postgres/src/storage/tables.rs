@@ -58,7 +58,8 @@ async fn the_documented_layout_serves_a_user_who_may_not_create_tables() {
     execute(&admin, "INSERT INTO accounts VALUES (1, 0, '41')").await;
     let storage = Counters::connect(&pool, "accounts").await.unwrap();
     assert_failed(&increment_all(&storage, 2).await, &[]);
-    assert_eq!(storage.load(&1).await.unwrap(), (42, Some(1)));
+    let row = "SELECT ROW(version, value)::text FROM accounts WHERE key = 1";
+    assert_eq!(ask(&admin, row).await, "(1,42)");
 }
 
 #[tokio::test]

@@ -15,10 +15,10 @@ use super::{accounts, until_ok};
 const INTERVAL: Duration = Duration::from_mins(10);
 
 /// The only worker of its group. Dropping this stops it.
-pub(super) struct Worker(KeyedState<PostgresStorage<i64, i64>>);
+pub(crate) struct Worker(KeyedState<PostgresStorage<i64, i64>>);
 
 impl Worker {
-    pub(super) async fn start(pool: &PgPool) -> Self {
+    pub(crate) async fn start(pool: &PgPool) -> Self {
         let storage = accounts(pool).await;
         let config = Config::singleton("accounts", INTERVAL).unwrap();
         let peers = TestRegistry::new().discover(config).unwrap();
@@ -33,11 +33,15 @@ impl Worker {
         Self(state)
     }
 
-    pub(super) async fn read(&self, key: i64) -> i64 {
+    pub(crate) fn state(&self) -> &KeyedState<PostgresStorage<i64, i64>> {
+        &self.0
+    }
+
+    pub(crate) async fn read(&self, key: i64) -> i64 {
         until_ok(async || self.0.read(&key, |balance| *balance).await).await
     }
 
-    pub(super) async fn write(&self, key: i64, new_balance: i64) {
+    pub(crate) async fn write(&self, key: i64, new_balance: i64) {
         let set = |balance: &mut i64| {
             *balance = new_balance;
             Ok::<_, Infallible>(())
