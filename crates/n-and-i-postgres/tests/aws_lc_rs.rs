@@ -13,7 +13,7 @@ async fn connecting_with_tls_leaves_the_default_rustls_provider_to_the_applicati
     if has_run_without_system_roots() {
         return;
     }
-    // sqlx verifies the first certificate. It refuses the second, for which our tunnel takes over.
+    // The tunnel verifies both certificates. Without a root file, sqlx makes the TLS connection.
     for is_ca in [IsCa::NoCa, IsCa::Ca(BasicConstraints::Unconstrained)] {
         let key = KeyPair::generate().unwrap();
         let mut parameters = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
@@ -24,6 +24,7 @@ async fn connecting_with_tls_leaves_the_default_rustls_provider_to_the_applicati
 
         let root = server.data().join("server.crt");
         let url = server.url("postgres");
+        PostgresRegistry::connect_url(&format!("{url}?sslmode=require")).await.unwrap();
         let url = format!("{url}?sslmode=verify-full&sslrootcert={}", root.display());
         PostgresRegistry::connect_url(&url).await.unwrap();
     }

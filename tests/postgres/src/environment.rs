@@ -9,8 +9,10 @@ use std::path::Path;
 use std::process::Command;
 use std::{env, fs};
 
-use n_and_i_postgres::{ConnectError, PostgresRegistry, SettingOrigin, UrlError, parse_url};
-use n_and_i_test_support::{Log, TestDatabase, isolate};
+use n_and_i_postgres::{
+    ConnectError, PostgresRegistry, PostgresStorage, SettingOrigin, UrlError, parse_url,
+};
+use n_and_i_test_support::{PostgresServer, TestDatabase, isolate};
 use sqlx::PgPool;
 
 use crate::url::{connect, tls_only_server};
@@ -29,8 +31,12 @@ fn outcome(test: &str, url: &str, home: &Path, variables: &[(&str, &str)]) -> St
     String::from_utf8(output.stdout).unwrap()
 }
 
+/// Connects a registry and a storage, and prints their common outcome.
 async fn print_outcome(url: &str) {
-    match connect(url).await {
+    let outcome = connect(url).await;
+    let of_storage = PostgresStorage::<i64, i64>::connect_url(url, "counters").await;
+    assert_eq!(outcome.is_ok(), of_storage.is_ok(), "{outcome:?}, {of_storage:?}");
+    match outcome {
         Ok(_) => println!("connected"),
         Err(ConnectError::Url(UrlError::Setting {
             name,
@@ -75,20 +81,52 @@ async fn connect_url_follows_the_environment() {
     check(&require, &[], "invalid peer certificate");
 }
 
-/// Connects twice through a pool, and prints the outcome and the number of warnings.
-async fn print_outcome_by_pool(url: &str) {
-    let log = Log::default();
-    let _logging = tracing::subscriber::set_default(log.clone());
-    for _ in 0..2 {
-        let pool = match parse_url(url) {
-            Ok(options) => PgPool::connect_lazy_with(options),
-            Err(error) => return println!("{error}"),
-        };
-        if let Err(error) = PostgresRegistry::connect(&pool).await {
-            return println!("{error}");
-        }
+#[test]
+fn a_root_file_replaces_the_systems_roots() {
+    let (server, home) = tls_only_server();
+    let check = |query: &str, expected: &str| {
+        let url = format!("{}?{query}", server.url("postgres"));
+        // The server's root is among the system's roots, as if it were a public CA.
+        let outcome = outcome(BY_URL, &url, home.path(), &[("SSL_CERT_FILE", "server.pem")]);
+        assert!(outcome.contains(expected), "{query}: {outcome}");
+    };
+    check("sslmode=verify-full", "connected");
+    for mode in ["require", "verify-ca", "verify-full"] {
+        check(&format!("sslmode={mode}&sslrootcert=other.pem"), "invalid peer certificate");
     }
-    println!("connected, warnings: {}", log.count("PostgreSQL server is only weakly verified"));
+    fs::create_dir(home.path().join(".postgresql")).unwrap();
+    fs::copy(home.path().join("other.pem"), home.path().join(".postgresql/root.crt")).unwrap();
+    check("sslmode=verify-full", "invalid peer certificate");
+    check("sslrootcert=system", "connected");
+}
+
+#[test]
+fn a_stray_certificate_variable_does_not_keep_a_worker_from_a_server_without_tls() {
+    let server = PostgresServer::start_with(&["unix_socket_directories=."]);
+    let home = tempfile::tempdir().unwrap();
+    let over_tcp = server.url("postgres");
+    let over_socket = format!("{over_tcp}?host={}", server.data().display());
+    for url in [over_tcp, over_socket] {
+        for stray in ["", "absent"] {
+            let outcome = outcome(BY_URL, &url, home.path(), &[("PGSSLCERT", stray)]);
+            assert!(outcome.contains("connected"), "{url} {stray:?}: {outcome}");
+        }
+        let strict = [("PGSSLCERT", ""), ("PGSSLMODE", "require")];
+        let outcome = outcome(BY_URL, &url, home.path(), &strict);
+        assert!(outcome.contains("server does not support TLS"), "{url}: {outcome}");
+    }
+}
+
+/// Connects through a pool, and prints the outcome.
+async fn print_outcome_by_pool(url: &str) {
+    let pool = match parse_url(url) {
+        Ok(options) => PgPool::connect_lazy_with(options),
+        Err(error) => return println!("{error}"),
+    };
+    match PostgresRegistry::connect(&pool).await {
+        Ok(_) => println!("connected"),
+        Err(error) => println!("{error}"),
+    }
 }
 
 #[tokio::test]
@@ -105,13 +143,22 @@ async fn parse_url_comes_as_close_to_libpq_as_sqlx_can() {
     let alias = |query: &str| format!("{url}?host=alias.invalid&hostaddr=127.0.0.1&{query}");
     let root = [("PGSSLROOTCERT", "server.pem")];
     let system = [("SSL_CERT_FILE", "server.pem")];
-    check(&alias("sslmode=verify-ca"), &root, "connected, warnings: 1");
-    check(&alias("sslmode=require"), &root, "connected, warnings: 1");
-    check(&alias("sslmode=verify-ca"), &system, "connected, warnings: 1");
-    check(&alias("sslmode=verify-ca&sslrootcert=other.pem"), &[], "invalid peer certificate");
-    check(&alias("sslmode=verify-full"), &root, "not valid for name");
+    for mode in ["require", "verify-ca", "verify-full"] {
+        check(&alias(&format!("sslmode={mode}")), &root, "not valid for name");
+        check(&format!("{url}?sslmode={mode}"), &root, "connected");
+    }
+    check(&alias("sslmode=verify-ca"), &system, "not valid for name");
     check(&alias("sslrootcert=system"), &system, "not valid for name");
-    check(&format!("{url}?sslmode=verify-full"), &root, "connected, warnings: 0");
+    check(
+        &format!("{url}?sslmode=verify-ca&sslrootcert=other.pem"),
+        &[],
+        "invalid peer certificate",
+    );
+    // A pool trusts the system's roots too, but only for the right host name.
+    check(&alias("sslmode=verify-ca&sslrootcert=other.pem"), &system, "not valid for name");
+    check(&format!("{url}?sslmode=verify-ca&sslrootcert=other.pem"), &system, "connected");
+    // Here the root file is the only one that the process trusts.
+    check(&alias("sslmode=verify-ca&sslrootcert=server.pem"), &system, "connected");
 
     let empty = [("PGSSLCERT", "")];
     check(

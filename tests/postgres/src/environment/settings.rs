@@ -39,7 +39,6 @@ fn describe() {
             }
         }
     }
-    println!("warnings {}", log.events().len());
     for event in log.events() {
         assert_documented(&event);
         assert!(!reveals(&format!("{event:?}"), "hunter2"), "{event:?}");
@@ -113,7 +112,7 @@ fn tls_is_required_if_a_setting_asks_for_it_and_none_of_higher_precedence_turns_
         ? PGSSLROOTCERT=system => sslmode verify-full
         ?sslcert=cert.pem PGSSLKEY=key.pem => sslmode require
         ?sslmode=prefer&sslkey=key.pem PGSSLCERT=cert.pem => sslmode require
-        ?sslrootcert=cert.pem PGSSLMODE=disable => sslmode verify-ca
+        ?sslrootcert=cert.pem PGSSLMODE=disable => sslmode verify-full
         ?ssl=true PGSSLMODE=disable => sslmode require
         ?sslmode=disable&sslrootcert=absent => sslmode disable
         ?sslmode=disable PGSSLNEGOTIATION=direct => refuses PGSSLNEGOTIATION=direct
@@ -122,15 +121,15 @@ fn tls_is_required_if_a_setting_asks_for_it_and_none_of_higher_precedence_turns_
 }
 
 #[test]
-fn a_pool_warns_exactly_if_it_accepts_a_public_certificate_for_any_name() {
+fn a_pool_verifies_the_host_name_unless_its_root_file_has_replaced_the_systems_roots() {
     Home::new().check(
-        "?sslmode=verify-ca => PostgreSQL server is only weakly verified
-        ?sslrootcert=cert.pem => warnings 1
-        ?sslrootcert=cert.pem SSL_CERT_FILE=cert.pem => warnings 0
-        ?sslrootcert=cert.pem SSL_CERT_FILE=cert.pem SSL_CERT_DIR=. => warnings 1
+        "?sslmode=verify-ca => sslmode verify-full
+        ?sslrootcert=cert.pem => sslmode verify-full
+        ?sslrootcert=cert.pem&sslmode=verify-ca => sslmode verify-full
+        ?sslrootcert=cert.pem SSL_CERT_FILE=cert.pem => sslmode verify-ca
+        ?sslrootcert=cert.pem SSL_CERT_FILE=cert.pem SSL_CERT_DIR=. => sslmode verify-full
         ?sslrootcert=cert.pem&sslmode=verify-full SSL_CERT_FILE=cert.pem => sslmode verify-full
-        ?sslrootcert=cert.pem&sslmode=verify-full => warnings 0
-        ?sslmode=require => warnings 0",
+        ?sslmode=require => sslmode require",
     );
 }
 
@@ -171,7 +170,7 @@ fn a_certificate_or_key_is_used_or_refused_unless_only_a_variable_names_an_absen
         ?host=/sockets PGSSLCERT=cert.pem PGSSLKEY=absent => sslmode prefer
         ? PGSSLMODE=disable PGSSLCERT=cert.pem PGSSLKEY=absent => sslmode disable
         ?ssl=true PGSSLCERT=absent => refuses PGSSLCERT=absent
-        ?ssl=true&sslrootcert=cert.pem PGSSLCERT=cert.pem PGSSLKEY=key.pem => sslmode verify-ca",
+        ?ssl=true&sslrootcert=cert.pem PGSSLCERT=cert.pem PGSSLKEY=key.pem => sslmode verify-full",
     );
 }
 
@@ -219,7 +218,7 @@ localhost:*:*:*:local
     home.write("named", lines);
     home.write(".pgpass", "*:*:*:*:default");
     home.check(
-        "?password=a+b%2Bc PGPASSWORD=variable => password a%20b%2Bc
+        "?password=a+b%2Bc%20d PGPASSWORD=variable => password a%2Bb%2Bc%20d
         ?password=url PGPASSWORD=variable => password url
         ?password= PGPASSWORD=variable PGPASSFILE=named => password variable
         ?passfile=named => password a%3Ab%5Cc
