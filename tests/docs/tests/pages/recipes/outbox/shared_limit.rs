@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use n_and_i::{BoxError, JobOptions, Lease};
 use tokio::time::{sleep, timeout};
 
-use super::{CUSTOMERS, Outbox, PAGE, execute, run_two_workers};
+use super::{CUSTOMERS, Outbox, RECIPE, execute, run_two_workers};
 
 const ADVICE: &str = "let `publish` retry a refused row once a second, until its timeout";
 const SECOND: Duration = Duration::from_secs(1);
@@ -43,7 +43,7 @@ impl Receiver {
 #[tokio::test]
 #[ignore = "long run in real time"]
 async fn with_the_advised_retry_quiet_customers_do_not_wait_for_the_backlogs_of_others() {
-    assert!(PAGE.contains(ADVICE), "the page's advice has changed");
+    assert!(RECIPE.contains(ADVICE), "the recipe's advice has changed");
     // Eight customers keep only their last row, so they come last in each list.
     let outbox = Outbox::with_rows_per_customer(500).await;
     let shorten = format!("DELETE FROM outbox WHERE customer >= 12 AND id < 499 * {CUSTOMERS}");
