@@ -17,6 +17,7 @@ mod programs;
 mod recipes;
 mod shell;
 mod signals;
+mod smol_and_fred;
 mod sql;
 mod support;
 mod test_filters;
