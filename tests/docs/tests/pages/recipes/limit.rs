@@ -6,13 +6,14 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
 use axum::Extension;
-use axum::body::Body;
+use axum::body::{Body, to_bytes};
 use axum::http::Request;
 use axum::response::Response;
 use axum::routing::get;
 use n_and_i::{Handle, Permit};
 use n_and_i_test_support::paused::{join, partitions, pass};
 use n_and_i_tokio::TestRegistry;
+use n_and_i_tower::key_after;
 use tokio::task::JoinSet;
 use tower::{ServiceExt, service_fn};
 
@@ -27,6 +28,8 @@ struct Cluster {
     workers: Arc<Mutex<Vec<Handle>>>,
     /// How many handlers have begun after their guard had expired.
     late_handlers: Arc<AtomicU32>,
+    /// How many requests the layer has cancelled because their guard had expired.
+    cancelled_requests: Arc<AtomicU32>,
 }
 
 impl Cluster {
@@ -40,9 +43,7 @@ impl Cluster {
             let client = service_fn(move |request: Request<n_and_i_tower::Body>| {
                 network.clone().send(request.map(Body::new))
             });
-            let forward = ForwardLayer::new(peers.handle(), |request| {
-                request.uri.path().strip_prefix("/rooms/")?.parse::<u64>().ok()
-            });
+            let forward = ForwardLayer::new(peers.handle(), key_after::<u64>("/rooms/"));
             let router = stack(cluster.routes(), forward.with_client(client));
             cluster.routers.lock().unwrap().insert(address, router);
             cluster.workers.lock().unwrap().push(peers.handle());
@@ -76,13 +77,23 @@ impl Cluster {
             for address in ADDRESSES {
                 let request = Request::get(format!("http://{address}/rooms/{room}"));
                 let response = self.clone().send(request.body(Body::empty()).unwrap());
-                requests.spawn(async { response.await.unwrap().status() });
+                let cancelled_requests = Arc::clone(&self.cancelled_requests);
+                requests.spawn(async move {
+                    let (head, body) = response.await.unwrap().into_parts();
+                    let text = to_bytes(body, usize::MAX).await.unwrap();
+                    // Of the layer's errors, only that for an expired permit names this setting.
+                    if String::from_utf8_lossy(&text).contains("with_time_to_finish") {
+                        cancelled_requests.fetch_add(1, Ordering::Relaxed);
+                    }
+                    head.status
+                });
             }
         }
         requests
     }
 
-    /// Stops a replica between two bursts. Returns how many handlers begin with an expired guard.
+    /// Stops a replica between two bursts. Returns how many requests are cancelled because their
+    /// guard has expired.
     async fn stop_between_bursts(&self) -> u32 {
         let before = self.burst();
         pass(0.1).await;
@@ -93,7 +104,8 @@ impl Cluster {
         for requests in [before, after] {
             assert!(count_statuses(requests).await[&200] >= 64);
         }
-        self.late_handlers.load(Ordering::Relaxed)
+        assert_eq!(self.late_handlers.load(Ordering::Relaxed), 0, "no handler may begin too late");
+        self.cancelled_requests.load(Ordering::Relaxed)
     }
 }
 
@@ -124,12 +136,12 @@ async fn with_the_limit_outside_the_replicas_block_each_other_until_requests_get
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_handler_begins_with_an_expired_guard_in_a_stop() {
+async fn no_guard_expires_in_a_stop() {
     assert_eq!(Cluster::start(with_limit).await.stop_between_bursts().await, 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_load_shed_queued_handlers_begin_with_an_expired_guard() {
+async fn without_load_shed_the_guards_of_queued_requests_expire_in_a_stop() {
     let cluster = Cluster::start(|routes, forward| {
         routes.layer(GlobalConcurrencyLimitLayer::new(64)).layer(forward)
     });
