@@ -63,7 +63,7 @@ pub enum ForwardError {
         timeout: Duration,
     },
     /// The handler's [`Permit`](n_and_i::Permit) expired before the response was ready, so the
-    /// layer [cancelled the handler](crate::ForwardLayer::new#when-a-permit-expires). The request
+    /// layer [cancelled the handler](crate::ForwardLayer#when-a-permit-expires). The request
     /// may have run, and the status is 504.
     #[error(
         "the handler was cancelled, because its partition has moved or its lease has expired: the \
