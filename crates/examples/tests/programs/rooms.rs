@@ -224,7 +224,7 @@ fn an_idle_room_is_unloaded_and_a_stale_copy_is_fenced_off() {
     // The stream keeps the room in memory, while another writer gets ahead of it.
     let mut in_use = events(address, 7);
     assert_eq!(in_use.next().unwrap(), "edited");
-    service.sql(r#"UPDATE rooms SET value = '["edited","other"]', version = version + 1"#);
+    service.sql(r#"UPDATE rooms SET value = '["edited","other"]'"#);
     let late = call("POST", "late");
     assert_eq!(late.status, 503, "{late:?}");
     assert_eq!(service.sql("SELECT value FROM rooms"), r#"["edited","other"]"#);
