@@ -10,7 +10,7 @@ use axum::serve::ListenerExt;
 use axum::{Router, extract};
 use n_and_i::Shards;
 use n_and_i_tokio::TestRegistry;
-use n_and_i_tower::ForwardLayer;
+use n_and_i_tower::{ForwardLayer, key_after};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -84,9 +84,7 @@ async fn start_replica(registry: &TestRegistry) -> SocketAddr {
     let config = group::config(1).with_address(address.to_string()).expect("a valid address");
     let peers = registry.discover(config).expect("a runtime");
     let shards = Shards::new(peers.handle());
-    let layer = ForwardLayer::new(shards.clone(), |request| {
-        request.uri.path().strip_prefix("/scores/")?.parse::<u64>().ok()
-    });
+    let layer = ForwardLayer::new(shards.clone(), key_after::<u64>("/scores/"));
     serve(listener, router().layer(layer));
     tokio::spawn(
         peers.run_each(async move |partition| shards.serve_without_save(&partition, ()).await),

@@ -64,6 +64,9 @@ impl Calls {
                 record.is_denied = true;
                 ("requests that have not run", record.ran_on.is_none())
             }
+            StatusCode::GATEWAY_TIMEOUT if record.ran_on == Some(worker.owner) => {
+                ("cancelled handlers", true)
+            }
             StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT => ("requests in doubt", true),
             StatusCode::BAD_REQUEST | StatusCode::REQUEST_TIMEOUT => ("failed uploads", true),
             _ => ("requests with another status", false),

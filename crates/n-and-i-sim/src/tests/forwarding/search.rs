@@ -21,7 +21,7 @@ fn forwarded_requests_keep_the_guarantees() {
         "local requests",
         "forwarded requests",
         "calm HTTP requests",
-        "abandoned requests",
+        "cancelled handlers",
         "requests that have not run",
         "requests in doubt",
         "failed uploads",

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_channel::mpsc::UnboundedReceiver;
-use futures_lite::future::or;
 use futures_util::StreamExt;
 use http::header::CONTENT_LENGTH;
 use http::{Request, Response, StatusCode};
@@ -21,7 +20,7 @@ use super::upload::Upload;
 use crate::tests::ledger::Job;
 use crate::tests::task::Worker;
 
-/// The handler's status if it has started, but could not finish.
+/// The handler's status if it has started, but could not read the request's body.
 pub(super) const ABANDONED: StatusCode = StatusCode::CONFLICT;
 /// The layer reads a body of up to this length before it takes a permit on the partition, if the
 /// length is declared. So a caller that stalls in such a body cannot hold up a move.
@@ -114,12 +113,9 @@ async fn respond(
         worker.time.sleep(duration).await;
         true
     };
-    let expired = async {
-        permit.expired().await;
-        false
-    };
     let mut response = Response::new(Body::default());
-    if or(expired, work).await && permit.may_finish() {
+    // The handler never checks its permit. The layer must cancel it in time.
+    if work.await {
         job.commit();
     } else {
         *response.status_mut() = ABANDONED;

@@ -18,7 +18,7 @@ use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
 use n_and_i_tokio::state::Shards;
 use n_and_i_tokio::{Config, MemoryRegistry, discover};
-use n_and_i_tower::{Body, ForwardLayer};
+use n_and_i_tower::{Body, ForwardLayer, key_after};
 use tempfile::TempDir;
 use tokio::runtime::Builder;
 use tower::Layer;
@@ -119,9 +119,7 @@ fn join(registry: &MemoryRegistry, address: SocketAddr) -> Result<Shards<()>> {
 }
 
 fn layer(shards: &Shards<()>) -> ForwardLayer {
-    ForwardLayer::new(shards.clone(), |request| {
-        request.uri.path().strip_prefix("/scores/")?.parse::<u64>().ok()
-    })
+    ForwardLayer::new(shards.clone(), key_after::<u64>("/scores/"))
 }
 
 fn router() -> Router {
