@@ -18,7 +18,7 @@ pub(crate) fn router(auctions: Auctions, db: sqlx::PgPool) -> Router {
     Router::new()
         .route("/auctions", get(list).with_state(db))
         .route("/auctions/{name}", get(show).put(create).post(bid).delete(delete))
-        .route("/health", get(async |state: State<Auctions>| state.handle().status().to_string()))
+        .route("/health", get(health))
         .layer(forward.with_retry_if(|head| head.method.is_safe()))
         .with_state(auctions)
 }
@@ -29,6 +29,12 @@ fn valid(name: &str) -> Result<&str, Refusal> {
         return Err((StatusCode::BAD_REQUEST, "a name must be 1 to 64 ASCII letters or digits"));
     }
     Ok(name)
+}
+
+/// Reports only a part of the worker's status. The whole status can quote a database's errors.
+async fn health(auctions: State<Auctions>) -> String {
+    let status = auctions.handle().status();
+    format!("{}, partitions: {}", status.state, status.partitions.len())
 }
 
 async fn list(State(db): State<sqlx::PgPool>, uri: Uri) -> Result<String> {

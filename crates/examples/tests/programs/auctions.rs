@@ -165,6 +165,9 @@ fn the_databases_error_reaches_the_log_but_not_the_client() {
             (reply.body == answer && replica.has_logged(event, "does not exist")).then_some(())
         });
     }
+    let health = http::call(&replica.address, "GET", "/health", "").unwrap().body;
+    let (_state, partitions) = health.split_once(", partitions: ").unwrap();
+    assert!(partitions.parse::<u8>().is_ok(), "nothing may follow the count: {health}");
 }
 
 #[test]
