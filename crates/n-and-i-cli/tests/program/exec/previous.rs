@@ -32,7 +32,7 @@ fn from_script(variable: &str) -> PathBuf {
 /// more. So this counts the runs, and allows half an interval for a hand-off. That is twice the
 /// stall that a lease with pairs survives.
 fn roll_out_and_back(url: &str, sharing: &str) {
-    let interval = humantime::parse_duration(DRAIN_INTERVAL).unwrap();
+    let interval = DRAIN_INTERVAL.parse::<jiff::SignedDuration>().unwrap().unsigned_abs();
     let mut group = Group::new(url, &["--interval", DRAIN_INTERVAL, sharing]);
     let mut workers = [Previous; 2].map(|release| group.start(release, &[]));
     group.settle_evenly(&workers.each_ref());
