@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// The limit on the file's size. Parsing takes about ten times the size in memory.
+/// The limit on the file's size. Parsing takes several times the size in memory.
 const MOST_BYTES: u64 = 2 << 30;
 
 pub(super) fn read(path: &Path) -> io::Result<Vec<u8>> {
@@ -12,7 +12,7 @@ pub(super) fn read(path: &Path) -> io::Result<Vec<u8>> {
     let size = file.metadata()?.len();
     read_at_most(file, size, MOST_BYTES)?.ok_or_else(|| {
         io::Error::other(
-            "must be at most 2 GiB, because reading it takes about ten times its size in memory; \
+            "must be at most 2 GiB, because reading it takes several times its size in memory; \
              use fewer keys or minutes",
         )
     })
