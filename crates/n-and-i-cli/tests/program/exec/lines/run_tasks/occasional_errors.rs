@@ -1,4 +1,5 @@
-//! The manual's tasks that survive occasional errors, under the real `exec` and `inspect`.
+//! The tasks that survive occasional errors, from the manual and the Node example, under the real
+//! `exec` and `inspect`.
 
 use std::fs;
 use std::thread::sleep;
@@ -14,11 +15,11 @@ use crate::exec::lines::count;
 use crate::exec::shell;
 
 const PAGE: &str = include_str!("../../../../../../../docs/partitions/other-languages.md");
+const NODE_EXAMPLE: &str = include_str!("../../../../../../examples/node/occasional-errors.mjs");
 
-/// A program, in which `TASK` stands for the page's code.
+/// A program, in which `TASK` stands for the function that users copy.
 struct Language {
-    /// The tag of the page's code block.
-    tag: &'static str,
+    task: fn() -> &'static str,
     file: &'static str,
     command: &'static str,
     source: &'static str,
@@ -28,7 +29,7 @@ struct Language {
 /// calls, but not in the first. The line `start` marks each run of the task.
 const LANGUAGES: [Language; 2] = [
     Language {
-        tag: "python",
+        task: python_task,
         file: "poller.py",
         command: "exec python3 poller.py",
         source: r#"
@@ -54,7 +55,7 @@ asyncio.run(run_tasks(lambda: [0], run))
 "#,
     },
     Language {
-        tag: "js",
+        task: node_task,
         file: "poller.mjs",
         command: "exec node poller.mjs",
         source: r#"
@@ -83,6 +84,17 @@ await runTasks(() => [0], (device, context) => {
     },
 ];
 
+fn python_task() -> &'static str {
+    let (_, section) = PAGE.split_once("### Occasional errors").unwrap();
+    let (_, code) = section.split_once("```python\n").unwrap();
+    code.split_once("```").unwrap().0
+}
+
+fn node_task() -> &'static str {
+    let start = NODE_EXAMPLE.find("async function poll").unwrap();
+    NODE_EXAMPLE[start..].split_once("await runTasks").unwrap().0
+}
+
 struct Poller {
     worker: Program,
     files: Files,
@@ -91,11 +103,8 @@ struct Poller {
 
 impl Poller {
     fn start(language: &Language) -> Self {
-        let (_, section) = PAGE.split_once("### Occasional errors").unwrap();
-        let (_, code) = section.split_once(&format!("```{}\n", language.tag)).unwrap();
-        let (task, _) = code.split_once("```").unwrap();
         let files = Files::with_keys(&json!([]));
-        let source = language.source.replace("TASK", task);
+        let source = language.source.replace("TASK", (language.task)());
         fs::write(files.0.path().join(language.file), source).unwrap();
 
         // A task counts as failing after a few failures. Without this, they would take a minute.
