@@ -69,6 +69,8 @@ fn a_rollout_loses_no_mail_and_a_kill_repeats_none() {
     });
     workers.present.swap(owner, 1);
     workers.end_newest(Signal::KILL);
+    let is_marked = service.count("sent AND recipient = 'dead'") == 1;
+    assert!(is_marked, "the next owner must not find the interrupted mail");
     service.keep_busy_until_settled();
 
     await_all_marked(&service);
