@@ -224,7 +224,10 @@ fn wrong_arguments_are_usage_errors() {
             &["--interval", "1s,0s"],
             &["interval is 0ns, must be from 1ms", "Usage: n-and-i simulate"],
         ),
-        (&["--interval", "5"], &["'5' for '--interval", "time unit needed", "300ms"]),
+        (
+            &["--interval", "5"],
+            &["'5' for '--interval", "a number and a unit, such as 300ms, 5s, 1m or 2h"],
+        ),
         (&["--gap", "0.1,0.5"], &["gap is 0.5, must be", "less than 0.5"]),
         (&["--gap", "-0.1"], &["gap is -0.1, must be greater than 0"]),
         (&["--gap", "0.1,"], &["'' for '--gap <FRACTION>'", "must be a number, such as 0.2"]),
