@@ -48,9 +48,15 @@ pub(super) enum Heard {
 
 impl Epochs {
     pub(super) fn new(of_vote: u64, heard: &[Heard]) -> Self {
+        let is_ahead = |heard: &&Heard| matches!(heard, Heard::OnLink(epoch) if *epoch > of_vote);
+        let vote_lacks_majority = heard.iter().filter(is_ahead).count() * 2 >= heard.len();
         let known = |heard: &Heard| match *heard {
             Heard::InVote(epoch) => Known { epoch, has_caught_up: epoch == of_vote },
-            // If the vote has gone on without a higher epoch, that epoch must not fail the new
+            // The vote has probably chosen a former primary, so a higher epoch must still count.
+            Heard::OnLink(_) if vote_lacks_majority => {
+                Known { epoch: of_vote, has_caught_up: false }
+            }
+            // If a majority has voted without a higher epoch, that epoch must not fail the new
             // connection too, or workers would vote for ever.
             Heard::OnLink(epoch) => Known { epoch: epoch.max(of_vote), has_caught_up: false },
         };
@@ -106,6 +112,8 @@ mod tests {
             // The vote has given up on a sentinel that answers on its link.
             (without_a, "a5 b0 c0 a5", false),
             (without_a, "a5 b5", true),
+            // The vote has given up on half or more of the sentinels, which know of a failover.
+            ((5, [OnLink(6), OnLink(6), InVote(5)]), "c5 a6", true),
             // The sentinels are replaced one by one.
             (all(5), "a0 a5 b0 b5 c0 c5", false),
         ] {
@@ -117,5 +125,8 @@ mod tests {
             }
             assert_eq!(epochs.has_failed_over(), is_last_a_failover, "{answers}");
         }
+        let of_two = Epochs::new(5, &[OnLink(6), InVote(5)]);
+        of_two.record(0, 6);
+        assert!(of_two.has_failed_over());
     }
 }
