@@ -228,3 +228,22 @@ async fn saves_for_a_lease_at_risk_do_not_wait_for_a_turn() {
     link.cut_for(5.0).await;
     assert_eq!(replica.storage.0.lock().unwrap().saves.len(), 250);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_background_save_does_not_take_the_time_of_the_final_save() {
+    for tenths in 0..25 {
+        let storage = Storage::default();
+        let config = partitions(1).with_time_to_finish(Duration::from_secs(2));
+        let replica = Replica::serve(join(Server::new().link(), config), &storage, |shards| shards);
+        pass(15.0).await;
+        storage.set(|stored| stored.latency = 1.3);
+        let mut acknowledged = 0;
+        for _ in 0..50 + tenths {
+            acknowledged = increment(&replica.shard().await).unwrap();
+            pass(0.1).await;
+        }
+        replica.handle.stop();
+        replica.result.await.unwrap().unwrap();
+        assert_eq!(storage.total(), acknowledged, "a stop after 5 s and {tenths} tenths");
+    }
+}
