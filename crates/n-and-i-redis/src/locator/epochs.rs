@@ -48,11 +48,11 @@ pub(super) enum Heard {
 
 impl Epochs {
     pub(super) fn new(of_vote: u64, heard: &[Heard]) -> Self {
-        let is_ahead = |heard: &&Heard| matches!(heard, Heard::OnLink(epoch) if *epoch > of_vote);
-        let vote_lacks_majority = heard.iter().filter(is_ahead).count() * 2 >= heard.len();
+        let voters = heard.iter().filter(|heard| matches!(heard, Heard::InVote(_))).count();
+        let vote_lacks_majority = voters <= heard.len() / 2;
         let known = |heard: &Heard| match *heard {
             Heard::InVote(epoch) => Known { epoch, has_caught_up: epoch == of_vote },
-            // The vote has probably chosen a former primary, so a higher epoch must still count.
+            // The vote may have chosen a former primary, so a higher epoch must still count.
             Heard::OnLink(_) if vote_lacks_majority => {
                 Known { epoch: of_vote, has_caught_up: false }
             }
@@ -112,7 +112,8 @@ mod tests {
             // The vote has given up on a sentinel that answers on its link.
             (without_a, "a5 b0 c0 a5", false),
             (without_a, "a5 b5", true),
-            // The vote has given up on half or more of the sentinels, which know of a failover.
+            // The vote has given up on half or more of the sentinels, and one knows of a failover.
+            ((5, [OnLink(6), OnLink(0), InVote(5)]), "c5 a6", true),
             ((5, [OnLink(6), OnLink(6), InVote(5)]), "c5 a6", true),
             // The sentinels are replaced one by one.
             (all(5), "a0 a5 b0 b5 c0 c5", false),
