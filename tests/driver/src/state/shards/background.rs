@@ -231,19 +231,33 @@ async fn saves_for_a_lease_at_risk_do_not_wait_for_a_turn() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_background_save_does_not_take_the_time_of_the_final_save() {
-    for tenths in 0..25 {
+    for tenths in 10..50 {
         let storage = Storage::default();
         let config = partitions(1).with_time_to_finish(Duration::from_secs(2));
         let replica = Replica::serve(join(Server::new().link(), config), &storage, |shards| shards);
         pass(15.0).await;
         storage.set(|stored| stored.latency = 1.3);
         let mut acknowledged = 0;
-        for _ in 0..50 + tenths {
+        for _ in 0..tenths {
             acknowledged = increment(&replica.shard().await).unwrap();
             pass(0.1).await;
         }
         replica.handle.stop();
         replica.result.await.unwrap().unwrap();
-        assert_eq!(storage.total(), acknowledged, "a stop after 5 s and {tenths} tenths");
+        assert_eq!(storage.total(), acknowledged, "a stop after {tenths} tenths of a second");
     }
+}
+
+/// A cancelled save could reach the storage after the final save.
+#[tokio::test(start_paused = true)]
+async fn the_final_save_waits_for_an_ordinary_background_save() {
+    let storage = Storage::default();
+    let replica = Replica::alone(&Server::new().link(), &storage).await;
+    storage.set(|stored| stored.latency = 1.0);
+    increment(&replica.shard().await).unwrap();
+    pass(1.1).await;
+    replica.handle.stop();
+    replica.result.await.unwrap().unwrap();
+    let saves = storage.set(|stored| stored.saves.clone());
+    assert_eq!(saves[1] - saves[0], Duration::from_millis(1_020));
 }
