@@ -5,30 +5,42 @@
 
 use std::collections::HashSet;
 
-use crate::replay::minutes::Minute;
+use crate::replay::minutes::{MINUTE, Minute, whole_minutes};
 
-/// In minutes.
-const DAY: i64 = 24 * 60;
+/// In seconds, like all times here.
+const HOUR: i64 = 60 * MINUTE;
+pub(super) const DAY: i64 = 24 * HOUR;
 
 /// A time of day within any text, such as `9:05 pm` or `2027-01-04T21:05:00+01:00`.
 pub(super) struct Time<'a> {
     /// The text before the hour.
     date: &'a str,
-    /// The minutes since midnight, in local time.
+    /// The seconds since midnight, in local time.
     local: i64,
-    /// The minutes by which local time is ahead of UTC. They change with daylight saving time.
+    /// The seconds by which local time is ahead of UTC. They change with daylight saving time.
     offset: i64,
     has_am_or_pm: bool,
 }
 
 impl<'a> Time<'a> {
-    /// Returns the first time in the text.
+    /// Returns the first time in the text. After a date, it may have a point instead of a colon.
     pub(super) fn find(text: &'a str) -> Option<Self> {
-        let mut colons = text.match_indices(':');
-        colons.find_map(|(colon, _)| Self::around_colon(&text[..colon], &text[colon + 1..]))
+        let around = |(at, _)| Self::around_separator(&text[..at], &text[at + 1..]);
+        let follows_date =
+            |time: &Self| time.date.ends_with(' ') && time.date.trim_end().ends_with(is_digit);
+        let with_point = || text.match_indices('.').filter_map(around).find(follows_date);
+        text.match_indices(':').find_map(around).or_else(with_point)
     }
 
-    fn around_colon(before: &'a str, after: &str) -> Option<Self> {
+    /// Like [`Self::find`], but for a key. Keys such as `org:1:10` and MAC addresses are no times.
+    pub(super) fn find_in_key(key: &'a str) -> Option<Self> {
+        let time = Self::find(key)?;
+        let stands_alone = time.date.is_empty() || time.date.ends_with([' ', 'T']);
+        // A timestamp has at most seconds and an offset.
+        (stands_alone && key.matches(':').count() <= 3).then_some(time)
+    }
+
+    fn around_separator(before: &'a str, after: &str) -> Option<Self> {
         let date = before.trim_end_matches(is_digit);
         let mut hour = i64::from(before[date.len()..].parse::<u8>().ok()?);
         let (minute, rest) = two_digits(after)?;
@@ -39,41 +51,43 @@ impl<'a> Time<'a> {
             return None;
         }
 
-        let has_seconds = rest.starts_with(':');
+        let second = rest.strip_prefix([':', '.']).and_then(two_digits).map(|(second, _)| second);
         let suffix = rest.trim_start_matches(|next: char| {
             is_digit(next) || next.is_whitespace() || matches!(next, ':' | '.')
         });
-        let suffix = suffix.to_ascii_lowercase().replace(['.', ' '], "");
+        // Only the start matters, and a cell can be very long.
+        let suffix = suffix.chars().take(16).filter(|next| !next.is_whitespace() && *next != '.');
+        let suffix = suffix.collect::<String>().to_ascii_lowercase();
         let has_am_or_pm = suffix.starts_with("am") || suffix.starts_with("pm");
         if has_am_or_pm {
             hour = hour % 12 + if suffix.starts_with("pm") { 12 } else { 0 };
         }
         // Only a full timestamp has an offset. In `09:00-09:01`, the minute's end follows instead.
-        let is_timestamp = is_iso || (has_seconds && date.contains(is_digit));
+        let is_timestamp = is_iso || (second.is_some() && date.rfind(is_digit).is_some());
         let offset = if is_timestamp { parse_offset(&suffix).unwrap_or(0) } else { 0 };
         // `-00:02:00` is two minutes ago.
         let sign = if matches!(date, "-" | "t-" | "T-") { -1 } else { 1 };
-        let local = (sign * (60 * hour + minute)).rem_euclid(DAY);
+        let local = (sign * (hour * HOUR + minute * MINUTE + second.unwrap_or(0))).rem_euclid(DAY);
         Some(Self { date, local, offset, has_am_or_pm })
     }
 
-    /// Returns whether the two times are one minute apart, in either order.
+    /// Returns whether the two times are about a minute apart, in either order.
     pub(super) fn is_next_to(&self, other: &Self) -> bool {
-        self.minutes_until(other, DAY).abs() == 1
+        whole_minutes(self.seconds_until(other, DAY).abs()) == 1
     }
 
     /// Returns the shortest way to `other`, forwards or backwards, on a clock with this period.
-    fn minutes_until(&self, other: &Self, period: i64) -> i64 {
+    fn seconds_until(&self, other: &Self, period: i64) -> i64 {
         let difference = (other.local - other.offset) - (self.local - self.offset);
         (difference + period / 2).rem_euclid(period) - period / 2
     }
 
-    /// Returns whether the dates allow `later` to be that many minutes after this time.
-    fn may_precede(&self, later: &Self, minutes: i64) -> bool {
+    /// Returns whether the dates allow `later` to be that many seconds after this time.
+    fn may_precede(&self, later: &Self, seconds: i64) -> bool {
         if !self.date.contains(is_digit) || !later.date.contains(is_digit) {
             return true;
         }
-        let passes_midnight = self.local + minutes + (later.offset - self.offset) >= DAY;
+        let passes_midnight = self.local + seconds + (later.offset - self.offset) >= DAY;
         if !passes_midnight {
             return numbers_in(self.date).eq(numbers_in(later.date));
         }
@@ -91,7 +105,7 @@ pub(super) fn order(headings: &[&str], columns: &[usize]) -> Result<Vec<Minute>,
     let mut at = 0;
     let mut previous = &times[0];
     for (time, &column) in times.iter().zip(columns) {
-        at += previous.minutes_until(time, period);
+        at += previous.seconds_until(time, period);
         placed.push((Minute { column, at }, time));
         previous = time;
     }
@@ -104,7 +118,7 @@ pub(super) fn order(headings: &[&str], columns: &[usize]) -> Result<Vec<Minute>,
     // The shuffled columns of one day can seem to span several days. But then no time repeats.
     let span = placed[placed.len() - 1].0.at - placed[0].0.at;
     let mut seen = HashSet::new();
-    let is_shuffled = span >= DAY && times.iter().all(|time| seen.insert(time.local));
+    let is_shuffled = span >= DAY && times.iter().all(|time| seen.insert(time.local / MINUTE));
     if is_shuffled || !do_dates_agree {
         return Err("the order of the minutes is unclear: sort the columns, earliest first".into());
     }
@@ -113,12 +127,12 @@ pub(super) fn order(headings: &[&str], columns: &[usize]) -> Result<Vec<Minute>,
 
 /// Returns whether the times lack AM and PM, although they go from 12:59 to 1:00.
 fn is_twelve_hour_clock(times: &[Time<'_>]) -> bool {
-    let hour = |time: &Time<'_>| time.local / 60;
+    let hour = |time: &Time<'_>| time.local / HOUR;
     times.iter().all(|time| !time.has_am_or_pm && (1..=12).contains(&hour(time)))
         && times.windows(2).any(|pair| hour(&pair[0]).abs_diff(hour(&pair[1])) == 11)
 }
 
-/// Parses an offset such as `+01`, `-03:30` or `gmt+0100` into minutes.
+/// Parses an offset such as `+01`, `-03:30` or `gmt+0100` into seconds.
 fn parse_offset(text: &str) -> Option<i64> {
     let text = text.trim_start_matches("gmt").trim_start_matches("utc");
     let sign = if text.starts_with('-') { -1 } else { 1 };
@@ -126,7 +140,7 @@ fn parse_offset(text: &str) -> Option<i64> {
     let (minutes, rest) = two_digits(rest.trim_start_matches(':')).unwrap_or((0, rest));
     // With seconds or a date, this is the end of a range.
     let is_range = rest.starts_with([':', '-', '/']);
-    (!is_range).then_some(sign * (60 * hours + minutes))
+    (!is_range).then_some(sign * (hours * HOUR + minutes * MINUTE))
 }
 
 /// Returns the last two digits of each number in a date, which suffice to compare two days. The

@@ -2,14 +2,13 @@
 //! Unix time.
 
 use crate::duration;
-use crate::replay::minutes::Minute;
+use crate::replay::clock::DAY;
+use crate::replay::minutes::{MINUTE, Minute, whole_minutes};
 
 /// A heading that ends with a number or a duration.
 pub(super) struct Number<'a> {
     /// The text before the number and its sign.
     pub(super) label: &'a str,
-    /// The rest of the heading, from the first digit on.
-    digits: &'a str,
     /// For a duration, this is in minutes.
     value: f64,
     is_duration: bool,
@@ -26,7 +25,7 @@ impl<'a> Number<'a> {
             Ok(number) => (number, false),
             Err(_) => (duration::parse(digits)?.as_secs_f64() / 60.0, true),
         };
-        size.is_finite().then_some(Self { label, digits, value: sign * size, is_duration })
+        size.is_finite().then_some(Self { label, value: sign * size, is_duration })
     }
 
     fn is_bare(&self) -> bool {
@@ -45,6 +44,9 @@ impl<'a> Number<'a> {
 #[derive(Clone, Copy)]
 enum Unit {
     Minutes,
+    /// Each number may be a time without a colon, such as `0959` or `202701040959`. Within one
+    /// hundred, such numbers also count minutes.
+    Clock,
     /// Seconds or less. This many make a minute.
     Shorter(f64),
     /// The numbers have fractions, as a spreadsheet's days do. Each column counts as one minute.
@@ -58,30 +60,43 @@ impl Unit {
             Self::Shorter(per_minute)
         } else if all.clone().all(|number| number.is_bare() && number.value % 60.0 == 0.0) {
             Self::Shorter(60.0)
-        } else if all.any(|number| !number.is_duration && number.value.fract() != 0.0) {
+        } else if all.clone().any(|number| !number.is_duration && number.value.fract() != 0.0) {
             Self::Unknown
+        } else if all
+            .all(|number| !number.is_duration && number.value >= 0.0 && number.value % 100.0 < 60.0)
+        {
+            Self::Clock
         } else {
             Self::Minutes
         }
     }
 
-    fn minute_of(self, number: &Number<'_>) -> i64 {
+    fn seconds_of(self, number: &Number<'_>) -> i64 {
         match self {
-            Self::Minutes | Self::Unknown => floor(number.value),
-            Self::Shorter(per_minute) => floor(number.value / per_minute),
+            Self::Minutes | Self::Clock | Self::Unknown => round(number.value * 60.0),
+            Self::Shorter(per_minute) => round(number.value / per_minute * 60.0),
         }
     }
 
-    fn minutes_between(self, one: &Number<'_>, next: &Number<'_>) -> i64 {
-        // These are the readings of a clock without a colon, as in `59,0` and `0959,1000`.
-        let is_next_hour =
-            one.digits.ends_with("59") && (next.digits == "0" || next.digits.ends_with("00"));
+    fn seconds_between(self, one: &Number<'_>, next: &Number<'_>) -> i64 {
         match self {
-            Self::Minutes if is_next_hour => 1,
-            Self::Unknown => next.value.total_cmp(&one.value) as i64,
-            _ => self.minute_of(next) - self.minute_of(one),
+            Self::Clock => seconds_on_clock(round(one.value), round(next.value)),
+            Self::Unknown => next.value.total_cmp(&one.value) as i64 * MINUTE,
+            Self::Minutes | Self::Shorter(_) => self.seconds_of(next) - self.seconds_of(one),
         }
     }
+}
+
+/// Returns the time between two readings of a clock without a colon, which may start with a date.
+fn seconds_on_clock(one: i64, next: i64) -> i64 {
+    if one % 100 == 59 && next == 0 {
+        return MINUTE;
+    }
+    let time_of_day = |reading: i64| (reading / 100 % 100 * 60 + reading % 100) * MINUTE;
+    let (date, next_date) = (one / 10_000, next / 10_000);
+    let is_next_month = next_date > date && date % 100 >= 28 && next_date % 100 == 1;
+    let days = if is_next_month { 1 } else { next_date - date };
+    days * DAY + time_of_day(next) - time_of_day(one)
 }
 
 /// Returns the columns in the order of their numbers. Fails if small numbers fall, because `3,2,1`
@@ -90,10 +105,10 @@ pub(super) fn order(headings: &[&str], columns: &[usize]) -> Result<Vec<Minute>,
     let numbers = parse_in_order(headings, columns);
     let unit = Unit::of(&numbers);
     let (column, first) = &numbers[0];
-    let mut at = unit.minute_of(first);
+    let mut at = unit.seconds_of(first);
     let mut minutes = vec![Minute { column: *column, at }];
     for ((previous, one), (column, next)) in numbers.iter().zip(&numbers[1..]) {
-        let step = unit.minutes_between(one, next);
+        let step = unit.seconds_between(one, next);
         if step < 0 {
             return Err(format!(
                 "the heading \"{:.40}\" follows \"{:.40}\", so the earliest minute is unclear: \
@@ -117,8 +132,8 @@ pub(super) fn may_be_loads(headings: &[&str], columns: &[usize]) -> bool {
         return false;
     }
     let unit = Unit::of(&numbers);
-    let steps = numbers.windows(2).map(|pair| unit.minutes_between(&pair[0].1, &pair[1].1));
-    let ticks = steps.filter(|step| step.abs() == 1).count();
+    let steps = numbers.windows(2).map(|pair| unit.seconds_between(&pair[0].1, &pair[1].1));
+    let ticks = steps.filter(|step| whole_minutes(step.abs()) == 1).count();
     matches!(unit, Unit::Unknown) || 2 * ticks < numbers.len()
 }
 
@@ -142,6 +157,6 @@ fn parse_in_order<'a>(headings: &[&'a str], columns: &[usize]) -> Vec<(usize, Nu
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "the number is clamped")]
-fn floor(number: f64) -> i64 {
-    number.clamp(-1e15, 1e15).floor() as i64
+fn round(number: f64) -> i64 {
+    number.clamp(-1e15, 1e15).round() as i64
 }

@@ -29,6 +29,16 @@ fn any_spelling_of_the_minutes_gives_the_same_result() {
         ("-00:02:00,-00:01:00,00:00:00", true),
         ("1800000000,1800000060,1800000120", true),
         ("1800000000000,1800000060000,1800000120000", true),
+        (
+            "2027-01-04 11:59 p.\u{a0}m.,2027-01-05 12:00 a.\u{a0}m.,2027-01-05 12:01 a.\u{a0}m.",
+            true,
+        ),
+        ("4.1.2027 12.59,4.1.2027 13.00,4.1.2027 13.01", true),
+        ("202701312359,202702010000,202702010001", true),
+        // Samples may be a little late or early.
+        ("09:00:58,09:01:59,09:03:00", true),
+        ("1800000058,1800000119,1800000180", true),
+        ("1800000000,1800000060,1800000119", true),
         ("-2,-1,now", false),
         ("09:00,09:01,Now", false),
         ("t-3,t-2,t-1", false),
@@ -93,7 +103,14 @@ fn files_as_people_save_them_give_the_same_result() {
 #[test]
 fn a_minute_without_a_column_counts_as_zero() {
     let expected = replay("key,1,2,3,4\na,1,2,0,3").unwrap();
-    for minutes in ["9:00,9:01,9:03", "1,2,4", "1800000000,1800000060,1800000180", "-3,-2,now"] {
+    for minutes in [
+        "9:00,9:01,9:03",
+        "1,2,4",
+        "1057,1058,1100",
+        "202701042358,202701042359,202701050001",
+        "1800000000,1800000060,1800000180",
+        "-3,-2,now",
+    ] {
         assert_eq!(replay(format!("key,{minutes}\na,1,2,3")).unwrap(), expected, "{minutes}");
     }
 }
@@ -142,6 +159,10 @@ fn rows_that_only_resemble_something_else_are_keys() {
         "tenant,1,2\n1800000000,9,1\n1800000001,1,9\n1800000002,3,2",
         "tenant,1,2\nhost1:22,9,1\nhost1:23,1,9\nhost1:24,3,2",
         "key,1,2\nhost1:22,9,1\n10.0.0.1:80,1,9\n09:00,3,2",
+        "key,1,2\norg:1:10,9,1\norg:1:11,1,9\norg:1:12,3,2",
+        "device,1,2\n00:11:22:33:44:55,9,1\n00:12:22:33:44:56,1,9\n00:13:22:33:44:57,3,2",
+        "key,09:00,09:01\n1:10,9,1\n1:11,1,9\n1:12,3,2",
+        "09:00,09:01,tenant\n9,1,user7\n1,9,user8\n3,2,user9",
         // `owns_key` tells these apart too.
         "key,1,2\nm\u{fc}ller,9,1\nmu\u{308}ller,1,9\nM\u{fc}ller,3,2",
         "key,1,2\n7,9,1\n07,1,9\n7.0,3,2",
@@ -181,6 +202,12 @@ fn an_ambiguous_or_damaged_file_is_refused_with_its_cause() {
         ("at,17,18\n1800000000,1,2\n1800000060,3,4", "seems to hold times"),
         ("minute,17,18\n1,1,2\n2,3,4", "seems to hold times"),
         ("time,acme,globex\n09:00,1,2\n09:01,3,4\n09:02,5,6", "seems to hold times"),
+        ("Zeit;host1;host2\n04.01.2027 12.45;1;2\n04.01.2027 12.46;3;4", "seems to hold times"),
+        ("key,12_45,12_46\na,1,2", "write times as 09:00, or head the columns 1,2,3"),
+        ("key,09:00:00,09:00:30,09:01:00\na,1,2,3", "in several columns"),
+        ("key,09:00:00,09:00:45,09:01:30\na,1,2,3", "not a minute apart"),
+        ("key,09:00:00,09:01:30,09:03:00\na,1,2,3", "not a minute apart"),
+        ("key,202701042359,202701060000\na,1,2", "many minutes have no column"),
         ("key,minute,calls\na,1,5\na,2,6", "no heading is a minute"),
         ("key,1,2,7d avg\na,1,2,3", "\"7d avg\" is not a minute"),
         ("key,in_1,in_2,out_1,out_2\na,1,2,3,4", "\"out_1\" is not a minute"),
