@@ -12,6 +12,10 @@ pub(crate) fn parse(text: &str) -> Option<Duration> {
     if text == "0" {
         return Some(Duration::ZERO);
     }
+    // jiff would take this for a decimal comma, and read `1,500ms` as 1.5 ms.
+    if text.contains(',') {
+        return None;
+    }
     // jiff accepts days and weeks only in a `Span`, because their length depends on the calendar.
     let span: Span = text.parse().ok()?;
     span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.try_into().ok()
@@ -64,10 +68,12 @@ mod tests {
     }
 
     #[test]
-    fn a_duration_without_a_fixed_and_positive_length_is_refused() {
+    fn an_ambiguous_negative_or_malformed_duration_is_refused() {
         let huge = "99999999999999999999s";
-        for text in ["", "5", "s", "-5s", "5s ago", "1M", "1month", "1y", "30s1m", "1.5m30s", huge]
-        {
+        for text in [
+            "", "5", "s", "-5s", "5s ago", "1M", "1month", "1y", "30s1m", "1.5m30s", "1.5d",
+            "1,500ms", huge,
+        ] {
             assert_eq!(parse(text), None, "{text}");
         }
     }
