@@ -77,7 +77,8 @@ pub(super) fn search(
 
 #[test]
 fn generated_services_keep_the_guarantees() {
-    let Some(coverage) = search(1..=1, 250_000, simulate) else { return };
+    // A move for failure is rare, and a search of half this length can miss it.
+    let Some(coverage) = search(1..=1, 500_000, simulate) else { return };
     let faults = Fault::ALL.iter().map(|fault| fault.as_str());
     let operations = OPERATIONS.iter().map(|(name, _)| *name);
     let events = [
