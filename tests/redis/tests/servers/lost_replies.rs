@@ -2,6 +2,7 @@
 
 use std::future::ready;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use n_and_i::RegistrationError;
 use n_and_i_redis::RedisRegistry;
@@ -52,4 +53,24 @@ async fn a_lost_reply_is_never_mistaken_for_a_request_that_was_not_sent() {
         assert!(matches!(result, Err(RegistrationError::Unknown(_))), "{result:?}");
         assert_eq!(server.calls("incr"), before + 1);
     }
+}
+
+/// The registry probes its connection with a `PING`, which is sometimes sent with the request. The
+/// tests of shifted replies would hang if the proxy then dropped one of the two replies.
+#[test]
+fn the_proxy_shifts_a_reply_without_the_pong_before_it() {
+    let server = RedisServer::start();
+    let proxy = FaultProxy::start(server.port());
+    let client = redis::Client::open(("127.0.0.1", proxy.port())).unwrap();
+    let mut connection = client.get_connection().unwrap();
+    connection.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    let alone: String = redis::cmd("ECHO").arg("ok 1").query(&mut connection).unwrap();
+    assert_eq!(alone, "ok 1");
+
+    proxy.shift_replies();
+    let mut with_ping = |text: &str| -> [String; 2] {
+        redis::pipe().cmd("PING").cmd("ECHO").arg(text).query(&mut connection).unwrap()
+    };
+    assert_eq!(with_ping("ok 2"), ["PONG", "ok 1"]);
+    assert_eq!(with_ping("ok 3"), ["PONG", "ok 2"]);
 }
