@@ -248,6 +248,23 @@ async fn a_slow_background_save_does_not_take_the_time_of_the_final_save() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_retry_of_a_background_save_does_not_take_the_time_of_the_final_save() {
+    let storage = Storage::default();
+    let config = partitions(1).with_time_to_finish(Duration::from_secs(2));
+    let replica = Replica::serve(join(Server::new().link(), config), &storage, |shards| shards);
+    pass(15.0).await;
+    let acknowledged = increment(&replica.shard().await).unwrap();
+    storage.go_away_for_seconds(1.5).await;
+    storage.set(|stored| stored.latency = 1.3);
+    while storage.set(|stored| stored.saves.len()) < 2 {
+        pass(0.1).await;
+    }
+    replica.handle.stop();
+    replica.result.await.unwrap().unwrap();
+    assert_eq!(storage.total(), acknowledged);
+}
+
 /// A cancelled save could reach the storage after the final save.
 #[tokio::test(start_paused = true)]
 async fn the_final_save_waits_for_an_ordinary_background_save() {
