@@ -126,15 +126,26 @@ pub(super) fn order(headings: &[&str], columns: &[usize]) -> Result<Vec<Minute>,
 /// Returns whether the headings could also be a key's loads, because they are plain numbers of
 /// which too few are a minute apart.
 pub(super) fn may_be_loads(headings: &[&str], columns: &[usize]) -> bool {
-    let numbers = parse_in_order(headings, columns);
-    let is_plain = |number: &Number<'_>| number.is_bare() && number.unix_minute().is_none();
-    if numbers.is_empty() || !numbers.iter().all(|(_, number)| is_plain(number)) {
+    if !are_plain(headings, columns) {
         return false;
     }
+    let numbers = parse_in_order(headings, columns);
     let unit = Unit::of(&numbers);
     let steps = numbers.windows(2).map(|pair| unit.seconds_between(&pair[0].1, &pair[1].1));
     let ticks = steps.filter(|step| whole_minutes(step.abs()) == 1).count();
     matches!(unit, Unit::Unknown) || 2 * ticks < numbers.len()
+}
+
+/// Returns whether the headings are numbers without a label or a unit, and are not Unix times.
+pub(super) fn are_plain(headings: &[&str], columns: &[usize]) -> bool {
+    let is_plain = |number: Number<'_>| number.is_bare() && number.unix_minute().is_none();
+    columns.iter().all(|&column| Number::parse(headings[column]).is_some_and(is_plain))
+}
+
+/// Returns whether both headings end with numbers that differ by one.
+pub(super) fn are_consecutive(one: &str, other: &str) -> bool {
+    let (Some(one), Some(other)) = (Number::parse(one), Number::parse(other)) else { return false };
+    round(other.value - one.value).abs() == 1
 }
 
 /// Returns whether both cells are Unix times, exactly one minute apart.

@@ -34,6 +34,11 @@ impl Table<'_> {
         rows.filter(|row| row.cells().any(|cell| !cell.is_empty())).skip(self.titles)
     }
 
+    /// Returns the row directly above the header, if there is one.
+    pub(super) fn last_title(self) -> Option<Row> {
+        Self { titles: self.titles.checked_sub(1)?, ..self }.rows().next()
+    }
+
     /// Returns the line in which the row starts, counting from 1. This scans the text, so use it
     /// only for errors.
     pub(super) fn line_of(self, row: &Row) -> usize {

@@ -77,8 +77,10 @@ fn files_as_people_save_them_give_the_same_result() {
         "key,1,2,3\na,1500,0,9\nkey,1,2,3\nb,2,499.5,1\nc,1,0.5,7",
         // pandas writes these headers for a pivot table.
         &format!(",calls,calls,calls\nminute,1,2,3\nkey,,,\n{ROWS}"),
+        &format!("metric,calls,calls,calls\ntenant,1,2,3\n{ROWS}"),
         &format!("key,calls,calls,calls\n,1,2,3\n{ROWS}"),
         &format!("{plain}Yhteensä,1503,500,17"),
+        &format!("key,1,2,3\nGesamt,1503,500,17\n{ROWS}"),
         &format!("key,1,2,3\n,1503,500,17\n{ROWS}"),
         &format!("key,1,2,3\nSUM:,1503,501,17\n{ROWS}"),
         "key,1,2,3,Total\na,1500,0,9,1509\nb,2,499.5,1,503\nc,1,0.5,7,9\nGrand Total,1503,500,17,2020",
@@ -162,10 +164,23 @@ fn rows_that_only_resemble_something_else_are_keys() {
         "key,1,2\norg:1:10,9,1\norg:1:11,1,9\norg:1:12,3,2",
         "device,1,2\n00:11:22:33:44:55,9,1\n00:12:22:33:44:56,1,9\n00:13:22:33:44:57,3,2",
         "key,09:00,09:01\n1:10,9,1\n1:11,1,9\n1:12,3,2",
+        "ipv4,1,2,\n10.0.0.1,9,1,\n10.0.0.2,1,9,\n10.0.0.3,3,2,",
+        "key,1,2,3,4,5,p95,p99\na,9,1,1,1,1,8,9\nb,1,9,1,1,1,8,9\nc,3,2,1,1,1,3,3",
+        "key,1,2\ntotale,9,1\nsuma,1,9\nb,3,2",
         "09:00,09:01,tenant\n9,1,user7\n1,9,user8\n3,2,user9",
         // `owns_key` tells these apart too.
         "key,1,2\nm\u{fc}ller,9,1\nmu\u{308}ller,1,9\nM\u{fc}ller,3,2",
         "key,1,2\n7,9,1\n07,1,9\n7.0,3,2",
+    ] {
+        assert_eq!(replay(file).unwrap()["keys"], 3, "{file}");
+    }
+}
+
+#[test]
+fn a_constant_total_is_recognized_by_its_name() {
+    for file in [
+        "key,09:00\na,10\nb,25\nc,41\nTotals,76",
+        "key;1;2\na;10;10\nb;20;20\nc;40;40\nGesamt;70;70",
     ] {
         assert_eq!(replay(file).unwrap()["keys"], 3, "{file}");
     }
@@ -193,7 +208,16 @@ fn an_ambiguous_or_damaged_file_is_refused_with_its_cause() {
         ("key,1,2\na,9,1\nb,1,9\nAverage,5,5", "\"Average\" seems to be a summary"),
         ("key,1,2\na,9,1\nb,1,9\nTotal,5,5", "\"Total\" seems to be a summary"),
         ("key,1,2\na,9,1\nred Total,9,1\nb,1,9", "\"red Total\" seems to be a summary"),
-        ("key,1,2\nGesamt,10,11\na,9,2\nb,1,9", "\"Gesamt\" seems to be a summary"),
+        ("key,1,2\nYhteensä,10,11\na,9,2\nb,1,9", "\"Yhteensä\" seems to be a summary"),
+        ("key,1,2,3\na,1,2,3\nb,2,4,6\nc,3,6,9", "\"c\" seems to be a summary"),
+        ("user,9h00,9h01,9h02\na,10,11,12\nb,50,3,7", "\"a\" may be the header or a key"),
+        ("user,first,second,third\na,10,11,12\nb,50,3,7", "\"a\" may be the header or a key"),
+        ("key,t-2,t-1,t,t+1,t+2\na,1,2,900,4,5", "\"t\" is not a minute"),
+        ("key,load,load.1,load.2\na,1,2,3", "\"load\" is not a minute"),
+        (
+            "key,Mon 2355,Mon 2356,Mon 2357,Mon 2358,Mon 2359,Tue 0000,Tue 0001\na,1,2,3,4,5,6,7",
+            "\"Tue 0000\" is not a minute",
+        ),
         ("team,key,1\nred,a,3\nred Total,,3\nblue,b,4\nblue Total,,4", "no key"),
         ("team,tenant,1,2\nred,a,1,2", "several columns may hold the keys"),
         ("1,2,3\n10,30,7\n5,1,8", "head the keys"),
