@@ -1,8 +1,9 @@
 //! Sentinels freeze or die while the primary is healthy. Running workers of `RedisRegistry::connect`
 //! must keep their leases.
 
+use std::collections::BTreeMap;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use libtest_mimic::Trial;
 use n_and_i::{Config, Lease};
@@ -95,12 +96,18 @@ fn large_group_works(outage: Outage) {
     });
     outage.begin(&mut sentinels);
     let mut unproven = group.workers();
+    // Each worker's latest lease, and when the test first saw it.
+    let mut watched: BTreeMap<usize, (Lease, Instant)> = BTreeMap::new();
     eventually("each worker keeps a lease", || {
-        let leases: Vec<_> =
-            group.workers().into_iter().map(|worker| group.lease(worker)).collect();
-        leases.iter().flatten().next()?;
-        thread::sleep(INTERVALS * config.group().interval());
-        unproven.retain(|&worker| !leases[worker].as_ref().is_some_and(Lease::is_live));
+        let now = Instant::now();
+        watched.retain(|_, (lease, _)| lease.is_live());
+        unproven.retain(|&worker| {
+            if let Some((_, since)) = watched.get(&worker) {
+                return now - *since < INTERVALS * config.group().interval();
+            }
+            watched.extend(group.lease(worker).map(|lease| (worker, (lease, Instant::now()))));
+            true
+        });
         unproven.is_empty().then_some(())
     });
 }

@@ -1,14 +1,16 @@
 //! Single requests to a primary that keeps answering, while the sentinels change their epoch.
 //! `tests/redis-clients` takes whole groups through real failovers.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use n_and_i::RegistrationError;
 use n_and_i_redis::{Locator, RedisRegistry};
 use n_and_i_test_support::{FaultProxy, RedisServer, Sentinel};
 use redis::AsyncConnectionConfig;
 
-use crate::support::{HOUR, counted, in_epoch, register, sentinels, unconnected, url_of};
+use crate::support::{
+    HOUR, PATIENCE, counted, hear_all_but, in_epoch, register, sentinels, unconnected, url_of,
+};
 
 /// Makes the sentinels name `server` in this epoch. This also closes their connections.
 fn announce(sentinels: &mut [Sentinel], server: &RedisServer, epoch: u64) {
@@ -19,23 +21,46 @@ fn announce(sentinels: &mut [Sentinel], server: &RedisServer, epoch: u64) {
 }
 
 /// Asserts that the next request fails, and that the one after it reaches `new`.
-async fn assert_follows(registry: &RedisRegistry, new: &RedisServer) {
-    let error = register(registry, HOUR).await.unwrap_err();
-    assert!(matches!(error, RegistrationError::Unknown(_)), "{error:?}");
-    assert!(error.to_string().contains("the sentinels report a failover"), "{error}");
+async fn assert_follows(registry: &RedisRegistry, old: &RedisServer, new: &RedisServer) {
+    assert_fails_without_a_reply(registry, old).await;
     register(registry, HOUR).await.unwrap();
     assert_eq!(counted(new), 1);
 }
 
+/// Freezes `old`, so that only a sentinel's answer can end the request, however late it comes.
+async fn assert_fails_without_a_reply(registry: &RedisRegistry, old: &RedisServer) {
+    old.suspend();
+    let request = tokio::time::timeout(HOUR / 60, register(registry, HOUR));
+    assert_reports_failover(request.await.expect("the request must fail"));
+}
+
+fn assert_reports_failover(result: Result<(), RegistrationError>) {
+    let error = result.unwrap_err();
+    assert!(matches!(error, RegistrationError::Unknown(_)), "{error:?}");
+    assert!(error.to_string().contains("the sentinels report a failover"), "{error}");
+}
+
 #[tokio::test]
 async fn the_first_request_after_a_failover_fails_even_if_all_sentinels_have_restarted() {
-    let [old, new] = [(); 2].map(|()| RedisServer::start());
-    let mut sentinels = sentinels::<3>(&old, 0);
-    let registry = unconnected(&url_of(&sentinels));
-    register(&registry, HOUR).await.unwrap();
+    for _ in 0..10 {
+        let [old, new] = [(); 2].map(|()| RedisServer::start());
+        let mut sentinels = sentinels::<3>(&old, 0);
+        let registry = unconnected(&url_of(&sentinels));
+        hear_all_but(&registry, &sentinels[1]).await;
 
-    announce(&mut sentinels, &new, 1);
-    assert_follows(&registry, &new).await;
+        announce(&mut sentinels, &new, 1);
+        let start = Instant::now();
+        let result = register(&registry, HOUR).await;
+        // After a stall of the machine, the sentinels rightly count as silent.
+        if result.is_ok() && start.elapsed() >= PATIENCE {
+            continue;
+        }
+        assert_reports_failover(result);
+        register(&registry, HOUR).await.unwrap();
+        assert_eq!(counted(&new), 1);
+        return;
+    }
+    panic!("the sentinels must answer in time at least once");
 }
 
 #[tokio::test]
@@ -43,14 +68,10 @@ async fn one_higher_epoch_fails_a_request_although_the_majority_has_answered_fir
     let [old, new] = [(); 2].map(|()| RedisServer::start());
     let mut sentinels = sentinels::<3>(&old, 0);
     let registry = unconnected(&url_of(&sentinels));
-    register(&registry, HOUR).await.unwrap();
+    hear_all_but(&registry, &sentinels[1]).await;
 
     announce(&mut sentinels[..1], &new, 1);
-    // Without a reply from the server, only the third answer can end the request.
-    old.suspend();
-    let request = tokio::time::timeout(HOUR / 60, register(&registry, HOUR));
-    let error = request.await.expect("the request must fail").unwrap_err();
-    assert!(error.to_string().contains("the sentinels report a failover"), "{error}");
+    assert_fails_without_a_reply(&registry, &old).await;
 }
 
 #[tokio::test]
@@ -59,13 +80,13 @@ async fn a_vote_for_another_connection_does_not_hide_a_failover() {
     let mut sentinels = sentinels::<3>(&old, 0);
     let locator = Locator::new(&url_of(&sentinels)).unwrap();
     let registry = RedisRegistry::from_locator(locator.clone());
-    register(&registry, HOUR).await.unwrap();
+    hear_all_but(&registry, &sentinels[1]).await;
 
     announce(&mut sentinels, &new, 1);
     let config =
         AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
     locator.connect(None, &config).await.unwrap();
-    assert_follows(&registry, &new).await;
+    assert_follows(&registry, &old, &new).await;
 }
 
 #[tokio::test]
@@ -73,15 +94,12 @@ async fn the_first_failover_of_sentinels_that_were_set_up_from_scratch_is_notice
     let [old, new] = [(); 2].map(|()| RedisServer::start());
     let mut sentinels = sentinels::<3>(&old, 5);
     let registry = unconnected(&url_of(&sentinels));
-    register(&registry, HOUR).await.unwrap();
+    hear_all_but(&registry, &sentinels[1]).await;
 
     announce(&mut sentinels, &old, 0);
-    // On a busy machine, the sentinels may be too slow for a single request.
-    for _ in 0..5 {
-        register(&registry, HOUR).await.unwrap();
-    }
+    hear_all_but(&registry, &sentinels[1]).await;
     announce(&mut sentinels, &new, 1);
-    assert_follows(&registry, &new).await;
+    assert_follows(&registry, &old, &new).await;
 }
 
 #[tokio::test]
@@ -160,7 +178,7 @@ async fn a_frozen_sentinel_with_a_higher_epoch_does_not_delay_every_vote() {
         AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
     let quick_vote = async {
         loop {
-            let start = std::time::Instant::now();
+            let start = Instant::now();
             locator.server(&config).await.unwrap();
             if start.elapsed() < Duration::from_secs(1) {
                 break;

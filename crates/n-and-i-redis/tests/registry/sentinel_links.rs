@@ -11,7 +11,7 @@ use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{FaultProxy, RedisServer, Sentinel};
 use tokio::time::{sleep, timeout};
 
-use crate::support::{HOUR, register, sentinels, unconnected, url_of};
+use crate::support::{HOUR, PATIENCE, hear_all_but, register, sentinels, unconnected, url_of};
 
 /// Far longer than anything here should take.
 const LIMIT: Duration = Duration::from_secs(180);
@@ -60,6 +60,7 @@ async fn a_link_stays_open_and_outlasts_the_connection_to_the_primary() {
     setup.server.command::<u64>(&["CLIENT", "KILL", "TYPE", "normal"]);
     // This request may still use the closed connection.
     _ = register(&setup.registry, HOUR).await;
+    setup.register_until(HOUR, || setup.proxy.connections() > connections).await;
     setup.register_until(HOUR, || setup.proxy.requests() >= requests + 20).await;
     assert_eq!(setup.proxy.connections(), connections + 1, "only the vote may connect");
 }
@@ -67,19 +68,9 @@ async fn a_link_stays_open_and_outlasts_the_connection_to_the_primary() {
 #[tokio::test]
 async fn a_reply_does_not_wait_for_a_frozen_sentinel_if_the_majority_answers() {
     let setup = Setup::connected().await;
-    setup.sentinels[1].suspend();
-    // A wait for the frozen sentinel would delay every reply by 200 ms. A busy machine delays only
-    // some.
-    let quick_reply = async {
-        loop {
-            let start = Instant::now();
-            register(&setup.registry, HOUR).await.unwrap();
-            if start.elapsed() < Duration::from_millis(150) {
-                break;
-            }
-        }
-    };
-    timeout(LIMIT / 3, quick_reply).await.expect("some reply must be quick");
+    // A wait for the frozen sentinel would delay every reply, and this would fail. A busy machine
+    // delays only some.
+    hear_all_but(&setup.registry, &setup.sentinels[1]).await;
 }
 
 #[tokio::test]
@@ -91,7 +82,7 @@ async fn a_reply_waits_for_silent_sentinels_as_long_as_its_own_groups_interval_a
         register(&setup.registry, interval).await.unwrap();
         start.elapsed()
     };
-    assert!(time_for(HOUR).await >= Duration::from_millis(200));
+    assert!(time_for(HOUR).await >= PATIENCE);
     let quick_reply = async { while time_for(SHORT).await > Duration::from_millis(150) {} };
     timeout(LIMIT / 3, quick_reply).await.expect("some reply must be quick");
 }
@@ -103,7 +94,8 @@ async fn a_silent_link_is_replaced_after_four_intervals() {
     setup.proxy.silence_new(true);
     let (start, connections) = (Instant::now(), setup.proxy.connections());
     setup.register_until(HOUR, || start.elapsed() > SHORT).await;
-    let start = Instant::now();
+    // Silence counts from the oldest unanswered query, which must not be older than `start`.
+    let start = hear_all_but(&setup.registry, &setup.sentinels[1]).await;
     setup.proxy.silence();
     setup.register_until(SHORT, || setup.proxy.connections() >= connections + 2).await;
     assert!(start.elapsed() >= 7 * SHORT, "{:?}", start.elapsed());
@@ -179,9 +171,12 @@ async fn a_sentinel_that_is_always_too_late_keeps_its_connection_and_is_heard() 
     assert!(stand_in.commands.load(Ordering::SeqCst) >= 4, "the link must get past its handshake");
 
     stand_in.epoch.store(1, Ordering::SeqCst);
-    // This answer is too late for its own request.
-    _ = register(&registry, INTERVAL).await;
-    sleep(INTERVAL * 5 / 2).await;
-    let error = register(&registry, INTERVAL).await.unwrap_err();
+    // This answer is too late for its own request, unless the machine stalls.
+    let mut result = register(&registry, INTERVAL).await;
+    if result.is_ok() {
+        sleep(INTERVAL * 5 / 2).await;
+        result = register(&registry, INTERVAL).await;
+    }
+    let error = result.unwrap_err();
     assert!(error.to_string().contains("the sentinels report a failover"), "{error}");
 }

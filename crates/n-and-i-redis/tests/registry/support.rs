@@ -1,6 +1,6 @@
 //! Registrations made by hand, and sentinels that never fail over by themselves.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use n_and_i::{Config, PairStore, RegistrationError, Request, Stamp};
 use n_and_i_redis::{Locator, RedisRegistry};
@@ -8,6 +8,9 @@ use n_and_i_test_support::{RedisServer, Sentinel};
 
 /// An interval so long that no limit which depends on it is reached by chance.
 pub(crate) const HOUR: Duration = Duration::from_secs(3_600);
+
+/// How long a reply waits for silent sentinels at that interval.
+pub(crate) const PATIENCE: Duration = Duration::from_millis(200);
 
 /// Returns a registry that has not contacted anybody yet.
 pub(crate) fn unconnected(url: &str) -> RedisRegistry {
@@ -21,6 +24,24 @@ pub(crate) async fn register(
 ) -> Result<(), RegistrationError> {
     let config = Config::new(format!("every-{}-ms", interval.as_millis()), interval).unwrap();
     registry.register(Request::new(config.group(), Stamp::from_u128(1), None)).await.map(drop)
+}
+
+/// Registers while one of three sentinels is frozen, until a reply has not had to wait for it. The
+/// other two have then answered on their links. Returns when that request began.
+pub(crate) async fn hear_all_but(registry: &RedisRegistry, frozen: &Sentinel) -> Instant {
+    frozen.suspend();
+    let quick_reply = async {
+        loop {
+            let start = Instant::now();
+            register(registry, HOUR).await.unwrap();
+            if start.elapsed() < PATIENCE * 3 / 4 {
+                break start;
+            }
+        }
+    };
+    let start = tokio::time::timeout(HOUR / 60, quick_reply).await;
+    frozen.resume();
+    start.expect("some reply must be quick")
 }
 
 /// Returns the settings of a sentinel that starts in this epoch, and stays in it.
