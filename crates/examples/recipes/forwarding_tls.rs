@@ -13,8 +13,9 @@
 //!
 //! These dependencies do not enable a crypto provider for `rustls`, so the client uses the provider
 //! that your service already has. Choose the feature of `n-and-i-postgres` that matches this
-//! provider, or `ClientConfig::builder()` panics. If you have no provider, add the feature
-//! `aws-lc-rs` to `rustls`.
+//! provider, or `ClientConfig::builder()` panics. That feature is `rustls` for ring, and
+//! `rustls-aws-lc-rs` for aws-lc-rs. If you have no provider, add the feature `aws-lc-rs` to
+//! `rustls`.
 
 use std::time::Duration;
 
