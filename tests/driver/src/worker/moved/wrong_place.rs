@@ -132,7 +132,10 @@ async fn the_record_admits_a_restart_after_a_long_outage_but_no_later_move() {
         // The record expires, although the in-memory store has not deleted it.
         restarted.stop();
         pass(50.0 * 86_400.0).await;
-        waits(&service.start_moved(5, &second, link(&first))).await;
+        let late = service.start_moved(5, &second, link(&first));
+        waits(&late).await;
+        // Otherwise this worker would keep retrying through the 50 days of the next check.
+        late.stop();
     }
     check(pairs("feeds")).await;
     check(partitions(12)).await;
