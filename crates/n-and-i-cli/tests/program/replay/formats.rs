@@ -166,6 +166,7 @@ fn rows_that_only_resemble_something_else_are_keys() {
         "key,09:00,09:01\n1:10,9,1\n1:11,1,9\n1:12,3,2",
         "ipv4,1,2,\n10.0.0.1,9,1,\n10.0.0.2,1,9,\n10.0.0.3,3,2,",
         "key,1,2,3,4,5,p95,p99\na,9,1,1,1,1,8,9\nb,1,9,1,1,1,8,9\nc,3,2,1,1,1,3,3",
+        "key,1,2,3,4,5,tag1,tag2\na,9,1,1,1,1,x,y\nb,1,9,1,1,1,x,z\nc,3,2,1,1,1,w,y",
         "key,1,2\ntotale,9,1\nsuma,1,9\nb,3,2",
         "09:00,09:01,tenant\n9,1,user7\n1,9,user8\n3,2,user9",
         // `owns_key` tells these apart too.
