@@ -9,7 +9,8 @@ use n_and_i_test_support::{FaultProxy, RedisServer, Sentinel};
 use redis::AsyncConnectionConfig;
 
 use crate::support::{
-    HOUR, PATIENCE, counted, hear_all_but, in_epoch, register, sentinels, unconnected, url_of,
+    HOUR, PATIENCE, counted, in_epoch, register, sentinels, unconnected, url_of,
+    wait_for_other_sentinels,
 };
 
 /// Makes the sentinels name `server` in this epoch. This also closes their connections.
@@ -46,7 +47,7 @@ async fn the_first_request_after_a_failover_fails_even_if_all_sentinels_have_res
         let [old, new] = [(); 2].map(|()| RedisServer::start());
         let mut sentinels = sentinels::<3>(&old, 0);
         let registry = unconnected(&url_of(&sentinels));
-        hear_all_but(&registry, &sentinels[1]).await;
+        wait_for_other_sentinels(&registry, &sentinels[1]).await;
 
         announce(&mut sentinels, &new, 1);
         let start = Instant::now();
@@ -68,7 +69,7 @@ async fn one_higher_epoch_fails_a_request_although_the_majority_has_answered_fir
     let [old, new] = [(); 2].map(|()| RedisServer::start());
     let mut sentinels = sentinels::<3>(&old, 0);
     let registry = unconnected(&url_of(&sentinels));
-    hear_all_but(&registry, &sentinels[1]).await;
+    wait_for_other_sentinels(&registry, &sentinels[1]).await;
 
     announce(&mut sentinels[..1], &new, 1);
     assert_fails_without_a_reply(&registry, &old).await;
@@ -80,7 +81,7 @@ async fn a_vote_for_another_connection_does_not_hide_a_failover() {
     let mut sentinels = sentinels::<3>(&old, 0);
     let locator = Locator::new(&url_of(&sentinels)).unwrap();
     let registry = RedisRegistry::from_locator(locator.clone());
-    hear_all_but(&registry, &sentinels[1]).await;
+    wait_for_other_sentinels(&registry, &sentinels[1]).await;
 
     announce(&mut sentinels, &new, 1);
     let config =
@@ -94,10 +95,10 @@ async fn the_first_failover_of_sentinels_that_were_set_up_from_scratch_is_notice
     let [old, new] = [(); 2].map(|()| RedisServer::start());
     let mut sentinels = sentinels::<3>(&old, 5);
     let registry = unconnected(&url_of(&sentinels));
-    hear_all_but(&registry, &sentinels[1]).await;
+    wait_for_other_sentinels(&registry, &sentinels[1]).await;
 
     announce(&mut sentinels, &old, 0);
-    hear_all_but(&registry, &sentinels[1]).await;
+    wait_for_other_sentinels(&registry, &sentinels[1]).await;
     announce(&mut sentinels, &new, 1);
     assert_follows(&registry, &old, &new).await;
 }

@@ -11,7 +11,9 @@ use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{FaultProxy, RedisServer, Sentinel};
 use tokio::time::{sleep, timeout};
 
-use crate::support::{HOUR, PATIENCE, hear_all_but, register, sentinels, unconnected, url_of};
+use crate::support::{
+    HOUR, PATIENCE, register, sentinels, unconnected, url_of, wait_for_other_sentinels,
+};
 
 /// Far longer than anything here should take.
 const LIMIT: Duration = Duration::from_secs(180);
@@ -68,9 +70,9 @@ async fn a_link_stays_open_and_outlasts_the_connection_to_the_primary() {
 #[tokio::test]
 async fn a_reply_does_not_wait_for_a_frozen_sentinel_if_the_majority_answers() {
     let setup = Setup::connected().await;
-    // A wait for the frozen sentinel would delay every reply, and this would fail. A busy machine
-    // delays only some.
-    hear_all_but(&setup.registry, &setup.sentinels[1]).await;
+    // This call fails unless some reply is quick. A wait for the frozen sentinel would delay every
+    // reply, whereas a busy machine delays only some.
+    wait_for_other_sentinels(&setup.registry, &setup.sentinels[1]).await;
 }
 
 #[tokio::test]
@@ -95,7 +97,7 @@ async fn a_silent_link_is_replaced_after_four_intervals() {
     let (start, connections) = (Instant::now(), setup.proxy.connections());
     setup.register_until(HOUR, || start.elapsed() > SHORT).await;
     // Silence counts from the oldest unanswered query, which must not be older than `start`.
-    let start = hear_all_but(&setup.registry, &setup.sentinels[1]).await;
+    let start = wait_for_other_sentinels(&setup.registry, &setup.sentinels[1]).await;
     setup.proxy.silence();
     setup.register_until(SHORT, || setup.proxy.connections() >= connections + 2).await;
     assert!(start.elapsed() >= 7 * SHORT, "{:?}", start.elapsed());

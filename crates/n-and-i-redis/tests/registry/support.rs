@@ -28,7 +28,10 @@ pub(crate) async fn register(
 
 /// Registers while one of three sentinels is frozen, until a reply has not had to wait for it. The
 /// other two have then answered on their links. Returns when that request began.
-pub(crate) async fn hear_all_but(registry: &RedisRegistry, frozen: &Sentinel) -> Instant {
+pub(crate) async fn wait_for_other_sentinels(
+    registry: &RedisRegistry,
+    frozen: &Sentinel,
+) -> Instant {
     frozen.suspend();
     let quick_reply = async {
         loop {
