@@ -1,7 +1,7 @@
 -- Every script is the body of this function, so that close.lua sees its reply.
 local function run_script()
--- The start of the scripts that register and hand off. ../pairs.rs and ../legacy.rs list the files
--- of each script in order, and each file uses only those before it. The numbered rules are in
+-- The start of the scripts that register and hand off. ../pairs.rs lists the files of each script
+-- in order, and each file uses only those before it. The numbered rules are in
 -- docs/internals/pairs-protocol.md, and a table in ../pairs.rs leads from each rule to its Lua.
 -- docs/internals/layouts.md describes the stored data.
 --
@@ -19,13 +19,12 @@ local guard_key = KEYS[1]
 -- What all of the group's keys start with.
 local tag = sub(guard_key, 1, #guard_key - #'guard')
 
--- What the workers of a group must agree on (rule 10), as the caller is configured. The terms start
--- with the interval's length in milliseconds. A legacy group adds its partition count and a version.
+-- What the workers of a group must agree on (rule 10), as the caller is configured: the interval's
+-- length in milliseconds, in ten digits.
 local terms = ARGV[1]
-local LENGTH_DIGITS = 10
 
 -- Times are in microseconds of the server's clock. An `interval` is the number of an interval.
-local interval_length = tonumber(sub(terms, 1, LENGTH_DIGITS)) * 1000
+local interval_length = tonumber(terms) * 1000
 local time = call('TIME')
 local seconds, micros = time[1], time[2]
 local now = seconds * 1000000 + micros
@@ -49,12 +48,7 @@ local function refuse_possible_replica(replication)
     end
   -- `slave_read_only:0` would be the wrong test. KeyDB's active replicas show it too, and must keep working.
   elseif string.find(replication, 'role:slave', 1, true) then
-    local message = 'READONLY this server is a replica: connect to its primary'
-    if string.find(replication, 'slave_read_only:0', 1, true) then
-      message = message .. '. If no worker uses the primary, you can promote this server instead. '
-        .. 'Read docs/operations/redis-failover.md#writable-replicas first'
-    end
-    return { err = message }
+    return { err = 'READONLY this server is a replica: connect to its primary' }
   end
 end
 
@@ -72,7 +66,9 @@ local function as_millis(duration)
   return format('%.0f', duration / 1000)
 end
 
+-- The terms of a group with partitions have more words after the interval's length.
 local function interval_length_of(their_terms)
+  local LENGTH_DIGITS = 10
   return tonumber(sub(their_terms, 1, LENGTH_DIGITS)) * 1000
 end
 
@@ -119,19 +115,11 @@ local now_text = text(now)
 
 -- What a hand-off needs to know about the running group.
 
-local function is_legacy_caller()
-  return #terms > LENGTH_DIGITS
-end
-
--- Like `decode_guard`, for a group with partitions. ../../legacy.rs lists the five skipped values.
-local function decode_legacy_guard(line)
-  local group_terms, server, closing_count, stamp, previous_stamp, interval, count =
-    match(line, '^places (%d+ %d+ %d+) (%S+) +%d+ +%d+ +%d+ +%d+ +[%d-]+ +(%-?%d+) +(%x+) (%S+) +(%d+) +(%d+)$')
-  if not count then
-    return nil
-  end
-  return { terms = group_terms, interval = interval, count = count, stamp = stamp,
-    closing_count = closing_count, previous_stamp = previous_stamp, server = server }
+-- Reads the field `group` of a lease table, which ../../partitions/codecs.lua writes. The result has
+-- only terms. They never equal the caller's, so a standby is refused before it needs anything else.
+local function decode_table_guard(line)
+  local group_terms = match(line, '^places (%d+ %d+ %d+) ')
+  return group_terms and { terms = group_terms }
 end
 
 -- Returns the guard, or nil if it is missing or unreadable.
@@ -144,7 +132,7 @@ local function read_guard()
   if type(line) ~= 'string' then
     return nil
   end
-  return decode_guard(line) or decode_legacy_guard(line)
+  return decode_guard(line) or decode_table_guard(line)
 end
 
 local function has_server_changed(guard)
@@ -154,7 +142,7 @@ end
 -- Returns the count of the guard's interval. The guard's copy misses a worker of another implementation
 -- that has counted itself after our last one. The copy is higher only if the counter has lost counts.
 local function latest_count(guard)
-  local count = not is_legacy_caller() and try('GET', tag .. guard.interval)
+  local count = try('GET', tag .. guard.interval)
   local is_valid = type(count) == 'string' and match(count, '^%d+$') and count + 0 < 2 ^ 32
   if is_valid and count + 0 > guard.count + 0 then
     return count
@@ -181,17 +169,6 @@ local function record_refusal(guard, name)
   local refused_key = tag .. 'refused'
   call('HSET', refused_key, caller, now_text .. ' ' .. terms .. ' ' .. name)
   call('PEXPIRE', refused_key, as_millis(2 * (interval_length + interval_length_of(guard.terms))))
-end
-
--- A legacy group stores the id and name of each index's holder. A successor keeps the id.
-local function rename_legacy_holder(guard, offer, name)
-  local ID_DIGITS = 32
-  local index = match(offer.place, '^%d+ %x+ (%d+)')
-  local field = 'i' .. text(index + 1)
-  local holder = call('HGET', guard_key, field) or ''
-  if sub(holder, 1, ID_DIGITS) == offer.worker then
-    call('HSET', guard_key, field, offer.worker .. ' ' .. guard.interval .. ' ' .. name)
-  end
 end
 
 -- The queue of standbys, as a hash. A *ticket* is a number in order of arrival.
@@ -289,7 +266,7 @@ local function encode_offer(successor, place)
   return successor .. ' ' .. gap .. ' ' .. place
 end
 
--- Returns nil for an announcement, or for a standby's entry from an older release.
+-- Returns nil for an entry that is no offer, such as an announcement.
 local function decode_offer(worker, line)
   local since, successor, their_gap, place, interval, stamp = match(line, '^(%d+) (%S+) (%S+) ((%d+) (%x+) .*)$')
   if not since then
@@ -380,23 +357,22 @@ local function no_place(counts, has_unclaimed)
 end
 
 -- Records the caller as the successor, so that no other standby can take the place.
-local function take_place(guard, offer, ticket, name)
+local function take_place(offer, ticket)
   store_departure(offer.worker, encode_offer(caller, offer.place))
-  if is_legacy_caller() then
-    rename_legacy_holder(guard, offer, name)
-  end
   dequeue(ticket)
   return reply('place', offer.worker .. ' ' .. offer.place)
 end
 
 -- A new worker polls for a place.
 local function stand_by(guard, name)
-  local queue = advance_queue()
   if guard and guard.terms ~= terms then
     -- Rule 10: the running group keeps its terms until its guard expires.
     record_refusal(guard, name)
     return 'terms ' .. guard.terms
-  elseif not guard or has_server_changed(guard) then
+  end
+  -- This must follow the refusal, because it times the other standbys by the caller's interval.
+  local queue = advance_queue()
+  if not guard or has_server_changed(guard) then
     -- A failover or a restart may have lost the record of who took a place.
     return no_place(DO_NOT_WAIT, false)
   end
@@ -406,10 +382,10 @@ local function stand_by(guard, name)
   local tickets_ahead = ticket - queue.head
   if offers.own then
     -- A retry gets the same place, regardless of the queue.
-    return take_place(guard, offers.own, ticket, name)
+    return take_place(offers.own, ticket)
   elseif offers.free > tickets_ahead then
     -- A place remains for each standby that has waited longer.
-    return take_place(guard, offers.oldest, ticket, name)
+    return take_place(offers.oldest, ticket)
   end
 
   -- The queue has room for one standby per member.
@@ -449,9 +425,8 @@ local function leave(departure)
 end
 
 local guard = read_guard()
--- A server without a replication id may lack INFO, so it is not asked. Only the guard of the caller's
--- own group shows that: a lease table has a constant one, which names no server.
-local lacks_id = guard and guard.terms == terms and guard.server == NO_SERVER_ID
+-- A server without a replication id may lack INFO, so it is not asked.
+local lacks_id = guard and guard.server == NO_SERVER_ID
 local replica_error = not lacks_id and refuse_possible_replica(try('INFO', 'replication'))
 if replica_error then
   return replica_error
@@ -465,13 +440,15 @@ else -- 'stand by'
 end
 end
 
--- A last argument of this length and prefix is an echo: ../echo.rs. The script must not see it,
--- because some arguments are optional. An error needs no echo, because it grants nothing.
+-- The last argument is the echo: ../echo.rs. A call without one is refused before it has any effect,
+-- so that an adapter cannot lack the check of its replies unnoticed.
 local count = #ARGV
-local echo = ARGV[count]
+local echo = ARGV[count] or ''
 if #echo ~= 29 or string.sub(echo, 1, 13) ~= 'n-and-i:echo:' then
-  return run_script()
+  return { err = 'NOECHO the last argument must be an echo: send one as the example of n_and_i::scripts::Client does' }
 end
+-- The script must not see the echo, because some arguments are optional.
 ARGV[count] = nil -- luacheck: ignore 122
 local reply = run_script()
+-- An error needs no echo, because it grants nothing.
 return type(reply) == 'string' and echo .. ' ' .. reply or reply

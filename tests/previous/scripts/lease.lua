@@ -82,18 +82,13 @@ local function refuse_possible_replica(replication)
     end
   -- `slave_read_only:0` would be the wrong test. KeyDB's active replicas show it too, and must keep working.
   elseif string.find(replication, 'role:slave', 1, true) then
-    local message = 'READONLY this server is a replica: connect to its primary'
-    if string.find(replication, 'slave_read_only:0', 1, true) then
-      message = message .. '. If no worker uses the primary, you can promote this server instead. '
-        .. 'Read docs/operations/redis-failover.md#writable-replicas first'
-    end
-    return { err = message }
+    return { err = 'READONLY this server is a replica: connect to its primary' }
   end
 end
 
 -- The encoding of the group's hash. Only this file and codecs.lua know the order or the width of a
--- stored value. Workers of earlier releases read `table` and the records by column, so the widths
--- must not change.
+-- stored value. `table` and the records are read by column, also by the workers of another release
+-- during a rollout, so the widths must not change.
 --
 --   table      the header: all that a plain renewal needs to know about the group
 --   more       the group's other counters
@@ -104,16 +99,14 @@ end
 --   s<slot>    a worker's id and name. Slots count from 0 without gaps, so a sweep can page through them.
 --   q<ticket>  the id of a worker in the standby queue
 --   grants     the latest grants: a fencing token, and then the worker and the token of each later one
---   group      a constant that makes workers of the other protocols refuse the group
+--   group      a constant that makes workers of any other protocol refuse the group
 --
 -- Only a group with notes, a plan or commands has the next fields. ../view/receipts.lua explains
--- receipts and tickets.
+-- receipts.
 --
 --   n<worker>  the text of a worker's note
 --   p<worker>  the text of a worker's part of the plan
---   v<worker>  a worker's receipt: its ticket, its note's number, its part's stamp and its command
---   t<ticket>  the id of the worker that got this ticket
---   tickets    the oldest ticket, and the next one to issue
+--   v<worker>  a worker's receipt: a ticket, its note's number, its part's stamp and its command
 --   stamp      rises with each published note
 --   plan       the plan's stamp and header
 --   body       the plan's body
@@ -218,8 +211,8 @@ local function join_advice(receipt, plan)
 end
 
 -- Returns the view's version, which tells a worker whether its cached list of owners is outdated.
--- It is a digest of the table, because workers of earlier releases would not raise a counter. A
--- grant raises the token, and a release, an eviction or a claim changes the unowned partitions.
+-- It is not stored, but is a digest of the table. A grant raises the token, and a release, an
+-- eviction or a claim changes the unowned partitions.
 local function join_version(era, generation, token, stamp, free, unknown)
   local version = era .. '/' .. generation .. '/' .. token .. '/' .. stamp_of(stamp)
   if free == '' and unknown == '' then
@@ -473,8 +466,8 @@ function layout.encode_version(state, stamp, free, unknown)
 end
 
 -- Returns the log of grants with one more, which has raised the fencing token from `previous` to
--- `token`. The scripts of earlier releases log nothing. So if the log does not end with `previous`,
--- it has a gap, and starts over.
+-- `token`. The format allows a token to rise without an entry. So if the log does not end with
+-- `previous`, it has a gap, and starts over.
 function layout.append_grant(log, previous, id, token)
   -- The log keeps 100 grants.
   local start, max_length = format(' %016.0f', previous), 17 + 100 * 50
@@ -508,8 +501,8 @@ function layout.era_start(era)
   return match(era, '%-(%d+)') + 0
 end
 
--- Returns the field `group` in the format of the legacy protocol. A legacy worker reads these
--- terms, finds that they are not its own, and is refused.
+-- Returns the field `group`. A worker of another protocol reads these terms, finds that they are not
+-- its own, and is refused. The words after the terms are constant, but its script may parse them.
 function layout.encode_group(terms)
   return 'places ' .. terms .. ' - 0 0 0 0 - -1 0 - 0 0'
 end
@@ -1137,7 +1130,8 @@ local function create_table()
     end
     return change_protocol(not is_error(guard) and layout.pairs_terms(guard), guard, false)
   end
-  -- A hash with this field, but without a table, belongs to a group of the legacy protocol.
+  -- A hash with this field, but without a table, belongs to a group of the legacy protocol, version 1,
+  -- whose workers may hold leases.
   local guard = call('HGET', key, 'group')
   if guard then
     return change_protocol(layout.legacy_terms(guard), guard, true)
@@ -1690,13 +1684,15 @@ end
 return answer()
 end
 
--- A last argument of this length and prefix is an echo: ../echo.rs. The script must not see it,
--- because some arguments are optional. An error needs no echo, because it grants nothing.
+-- The last argument is the echo: ../echo.rs. A call without one is refused before it has any effect,
+-- so that an adapter cannot lack the check of its replies unnoticed.
 local count = #ARGV
-local echo = ARGV[count]
+local echo = ARGV[count] or ''
 if #echo ~= 29 or string.sub(echo, 1, 13) ~= 'n-and-i:echo:' then
-  return run_script()
+  return { err = 'NOECHO the last argument must be an echo: send one as the example of n_and_i::scripts::Client does' }
 end
+-- The script must not see the echo, because some arguments are optional.
 ARGV[count] = nil -- luacheck: ignore 122
 local reply = run_script()
+-- An error needs no echo, because it grants nothing.
 return type(reply) == 'string' and echo .. ' ' .. reply or reply

@@ -1,7 +1,7 @@
 -- Every script is the body of this function, so that close.lua sees its reply.
 local function run_script()
--- The start of the scripts that register and hand off. ../pairs.rs and ../legacy.rs list the files
--- of each script in order, and each file uses only those before it. The numbered rules are in
+-- The start of the scripts that register and hand off. ../pairs.rs lists the files of each script
+-- in order, and each file uses only those before it. The numbered rules are in
 -- docs/internals/pairs-protocol.md, and a table in ../pairs.rs leads from each rule to its Lua.
 -- docs/internals/layouts.md describes the stored data.
 --
@@ -19,13 +19,12 @@ local guard_key = KEYS[1]
 -- What all of the group's keys start with.
 local tag = sub(guard_key, 1, #guard_key - #'guard')
 
--- What the workers of a group must agree on (rule 10), as the caller is configured. The terms start
--- with the interval's length in milliseconds. A legacy group adds its partition count and a version.
+-- What the workers of a group must agree on (rule 10), as the caller is configured: the interval's
+-- length in milliseconds, in ten digits.
 local terms = ARGV[1]
-local LENGTH_DIGITS = 10
 
 -- Times are in microseconds of the server's clock. An `interval` is the number of an interval.
-local interval_length = tonumber(sub(terms, 1, LENGTH_DIGITS)) * 1000
+local interval_length = tonumber(terms) * 1000
 local time = call('TIME')
 local seconds, micros = time[1], time[2]
 local now = seconds * 1000000 + micros
@@ -49,12 +48,7 @@ local function refuse_possible_replica(replication)
     end
   -- `slave_read_only:0` would be the wrong test. KeyDB's active replicas show it too, and must keep working.
   elseif string.find(replication, 'role:slave', 1, true) then
-    local message = 'READONLY this server is a replica: connect to its primary'
-    if string.find(replication, 'slave_read_only:0', 1, true) then
-      message = message .. '. If no worker uses the primary, you can promote this server instead. '
-        .. 'Read docs/operations/redis-failover.md#writable-replicas first'
-    end
-    return { err = message }
+    return { err = 'READONLY this server is a replica: connect to its primary' }
   end
 end
 
@@ -81,8 +75,9 @@ end
 -- The latest time at which the request may be counted, or ''.
 local deadline = ARGV[2]
 -- ARGV[3] is a random stamp. Only the slow path needs it, so ../stamp.lua reads it.
--- The key of the worker's receipt. Optional: without it, a repeat is counted again.
-local receipt_key = ARGV[4]
+-- ARGV[4] is the worker's idempotency key. Optional: without it, a repeat is counted again. The
+-- receipt's key is derived here, because a client that prefixes keys changes only the declared key.
+local receipt_key = ARGV[4] and tag .. 'receipt:' .. ARGV[4]
 
 -- Rule 6: the worker has given up on this request.
 if deadline ~= '' and now > deadline + 0 then
@@ -90,8 +85,8 @@ if deadline ~= '' and now > deadline + 0 then
 end
 
 -- The guard and the receipts have fixed columns, because parsing and creating strings would dominate
--- the fast path. Other releases read the same columns. A START or an END is a column, counted from 1.
--- An OFFSET is the same START for SETRANGE, which counts from 0.
+-- the fast path. The columns are part of the stored format. A START or an END is a column, counted
+-- from 1. An OFFSET is the same START for SETRANGE, which counts from 0.
 
 -- 'counters <count> <terms> <server> <summary>'. The *summary* is what all answers under one stamp
 -- share: '<closing count> <stamp> <previous stamp> <interval>'.
@@ -210,7 +205,9 @@ local function as_millis(duration)
   return format('%.0f', duration / 1000)
 end
 
+-- The terms of a group with partitions have more words after the interval's length.
 local function interval_length_of(their_terms)
+  local LENGTH_DIGITS = 10
   return tonumber(sub(their_terms, 1, LENGTH_DIGITS)) * 1000
 end
 
@@ -263,30 +260,29 @@ local function is_unavailable(message)
     or words:find('command.* not supported')
 end
 
--- Returns what the server says about itself, or nil and an error reply. A server without an id is
--- refused if the caller `needs_id`.
-local function read_info(needs_id)
+-- Returns what the server says about itself, or nil and an error reply.
+local function read_info()
   local replication = try('INFO', 'replication')
   local refusal = refuse_possible_replica(replication)
   if refusal then
     return nil, refusal
   elseif is_error(replication) then
-    if needs_id or not is_unavailable(replication.err) then
+    if not is_unavailable(replication.err) then
       -- Fail only this request. Going on without the id would look like a failover, and pause the group.
       return nil, unfit_server(replication.err)
     end
     replication = ''
   end
   local id = match(replication, 'master_replid:(%x+)')
-  if not id and not needs_id then
+  if not id then
     return { id = NO_SERVER_ID, process = '-', replication = '', general = '' }
-  elseif not id or not find(id, '[^0]') then
+  elseif not find(id, '[^0]') then
     -- Garnet shows only zeros. Index stamps would not help there, because its scripts are not atomic.
     return nil, unfit_server('INFO shows no master_replid')
   end
   local general = call('INFO', 'server')
-  -- In cluster mode, Garnet has an id. It can lock the legacy protocol's key, but not the counters.
-  if not needs_id and find(general, 'garnet_version:', 1, true) then
+  -- In cluster mode, Garnet has an id. But it locks only the keys that a call declares, and so not the counters.
+  if find(general, 'garnet_version:', 1, true) then
     return nil, { err = 'NOINFO Garnet does not lock the counters, so tasks could get two owners: take another server' }
   end
   return { id = id, process = match(general, 'run_id:(%x+)') or '-', replication = replication, general = general }
@@ -356,7 +352,7 @@ local function sweep_refusals()
   local entries = try('HGETALL', refused_key)
   for at = 1, #entries, 2 do
     local standby, line = entries[at], entries[at + 1]
-    -- The line is '<time> <terms> <name>'. Legacy terms contain spaces.
+    -- The line is '<time> <terms> <name>'. Terms that name a partition count contain spaces.
     local refused_at, their_terms = match(line, '^(%d+) (%S+.*) %S+$')
     local is_recent = refused_at and now - refused_at < 2 * (interval_length + interval_length_of(their_terms))
     -- After a change of parameters, the group consists of the workers that were refused.
@@ -454,7 +450,7 @@ local UNKNOWN_COUNT = '-1'
 local MAX_COUNT_DIGITS = 10
 
 -- The guard on a server without an id. Its terms start one column later, so that no fast path accepts
--- it. Earlier releases would otherwise join an open interval there, without index stamps.
+-- it. A fast path would count a worker there without giving it an index stamp.
 local SHIFTED_GUARD_FORMAT = 'counters %-11s %s %-40s %s'
 
 local interval_text = text(current_interval)
@@ -619,13 +615,15 @@ end
 return register()
 end
 
--- A last argument of this length and prefix is an echo: ../echo.rs. The script must not see it,
--- because some arguments are optional. An error needs no echo, because it grants nothing.
+-- The last argument is the echo: ../echo.rs. A call without one is refused before it has any effect,
+-- so that an adapter cannot lack the check of its replies unnoticed.
 local count = #ARGV
-local echo = ARGV[count]
+local echo = ARGV[count] or ''
 if #echo ~= 29 or string.sub(echo, 1, 13) ~= 'n-and-i:echo:' then
-  return run_script()
+  return { err = 'NOECHO the last argument must be an echo: send one as the example of n_and_i::scripts::Client does' }
 end
+-- The script must not see the echo, because some arguments are optional.
 ARGV[count] = nil -- luacheck: ignore 122
 local reply = run_script()
+-- An error needs no echo, because it grants nothing.
 return type(reply) == 'string' and echo .. ' ' .. reply or reply

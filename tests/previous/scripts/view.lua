@@ -32,18 +32,13 @@ local function refuse_possible_replica(replication)
     end
   -- `slave_read_only:0` would be the wrong test. KeyDB's active replicas show it too, and must keep working.
   elseif string.find(replication, 'role:slave', 1, true) then
-    local message = 'READONLY this server is a replica: connect to its primary'
-    if string.find(replication, 'slave_read_only:0', 1, true) then
-      message = message .. '. If no worker uses the primary, you can promote this server instead. '
-        .. 'Read docs/operations/redis-failover.md#writable-replicas first'
-    end
-    return { err = message }
+    return { err = 'READONLY this server is a replica: connect to its primary' }
   end
 end
 
 -- The encoding of the group's hash. Only this file and codecs.lua know the order or the width of a
--- stored value. Workers of earlier releases read `table` and the records by column, so the widths
--- must not change.
+-- stored value. `table` and the records are read by column, also by the workers of another release
+-- during a rollout, so the widths must not change.
 --
 --   table      the header: all that a plain renewal needs to know about the group
 --   more       the group's other counters
@@ -54,16 +49,14 @@ end
 --   s<slot>    a worker's id and name. Slots count from 0 without gaps, so a sweep can page through them.
 --   q<ticket>  the id of a worker in the standby queue
 --   grants     the latest grants: a fencing token, and then the worker and the token of each later one
---   group      a constant that makes workers of the other protocols refuse the group
+--   group      a constant that makes workers of any other protocol refuse the group
 --
 -- Only a group with notes, a plan or commands has the next fields. ../view/receipts.lua explains
--- receipts and tickets.
+-- receipts.
 --
 --   n<worker>  the text of a worker's note
 --   p<worker>  the text of a worker's part of the plan
---   v<worker>  a worker's receipt: its ticket, its note's number, its part's stamp and its command
---   t<ticket>  the id of the worker that got this ticket
---   tickets    the oldest ticket, and the next one to issue
+--   v<worker>  a worker's receipt: a ticket, its note's number, its part's stamp and its command
 --   stamp      rises with each published note
 --   plan       the plan's stamp and header
 --   body       the plan's body
@@ -168,8 +161,8 @@ local function join_advice(receipt, plan)
 end
 
 -- Returns the view's version, which tells a worker whether its cached list of owners is outdated.
--- It is a digest of the table, because workers of earlier releases would not raise a counter. A
--- grant raises the token, and a release, an eviction or a claim changes the unowned partitions.
+-- It is not stored, but is a digest of the table. A grant raises the token, and a release, an
+-- eviction or a claim changes the unowned partitions.
 local function join_version(era, generation, token, stamp, free, unknown)
   local version = era .. '/' .. generation .. '/' .. token .. '/' .. stamp_of(stamp)
   if free == '' and unknown == '' then
@@ -312,8 +305,8 @@ function layout.encode_version(state, stamp, free, unknown)
 end
 
 -- Returns the log of grants with one more, which has raised the fencing token from `previous` to
--- `token`. The scripts of earlier releases log nothing. So if the log does not end with `previous`,
--- it has a gap, and starts over.
+-- `token`. The format allows a token to rise without an entry. So if the log does not end with
+-- `previous`, it has a gap, and starts over.
 function layout.append_grant(log, previous, id, token)
   -- The log keeps 100 grants.
   local start, max_length = format(' %016.0f', previous), 17 + 100 * 50
@@ -347,8 +340,8 @@ function layout.era_start(era)
   return match(era, '%-(%d+)') + 0
 end
 
--- Returns the field `group` in the format of the legacy protocol. A legacy worker reads these
--- terms, finds that they are not its own, and is refused.
+-- Returns the field `group`. A worker of another protocol reads these terms, finds that they are not
+-- its own, and is refused. The words after the terms are constant, but its script may parse them.
 function layout.encode_group(terms)
   return 'places ' .. terms .. ' - 0 0 0 0 - -1 0 - 0 0'
 end
@@ -366,27 +359,20 @@ end
 -- The encoding of the fields that only this script writes. ../partitions/layout.lua lists them. A
 -- damaged value counts as missing, so that the next write replaces it.
 
--- Parses a worker's receipt: its ticket in the cleanup queue, and the versions of its note, of
--- its part of the plan and of its command. '0' stands for none.
+-- The first word of a receipt. It has no meaning, but readers expect a number there.
+local TICKET = '000000000000000'
+
+-- Parses a worker's receipt: the versions of its note, of its part of the plan and of its command.
+-- '0' stands for none.
 local function decode_receipt(text)
-  local ticket, note, part, command = match(text or '', '^(%d+) (%d+)/(%d+)/(%-?%d+)$')
+  local note, part, command = match(text or '', '^%d+ (%d+)/(%d+)/(%-?%d+)$')
   -- Note numbers are compared as text, which works only at their full width.
   note = note and #note == 15 and note
-  return { ticket = ticket and tonumber(ticket), note = note or '0', part = part or '0', command = command or '0' }
+  return { is_new = not part, note = note or '0', part = part or '0', command = command or '0' }
 end
 
 local function encode_receipt(receipt)
-  return format('%015.0f %s/%s/%s', receipt.ticket, receipt.note, receipt.part, receipt.command)
-end
-
--- Returns the oldest ticket of the cleanup queue, and the next one to issue.
-local function decode_tickets(tickets)
-  local head, tail = match(tickets or '', '(%d+) (%d+)')
-  return stamp_of(head) + 0, stamp_of(tail) + 0
-end
-
-local function encode_tickets(head, tail)
-  return format('%.0f %.0f', head, tail)
+  return format('%s %s/%s/%s', TICKET, receipt.note, receipt.part, receipt.command)
 end
 
 -- Returns a stored text, or '' if it is missing or contains a newline or a tab. Those separate the
@@ -396,62 +382,22 @@ local function sanitize_text(text)
 end
 
 -- A worker's *receipt* holds the versions of its note, of its part of the plan and of its command.
--- The lease script sends it along with each renewal.
---
--- The lease script deletes all of these with the worker, but the script of release 601fc46 does
--- not. Its leftovers would pile up for as long as the group lives. So each receipt also has a
--- *ticket*, a position in a queue. Whenever a receipt is created, the oldest tickets are checked,
--- and the fields of workers that are gone are deleted.
+-- The lease script sends it along with each renewal, and deletes it together with the worker's
+-- record, note and part.
 
--- More than one, so that abandoned receipts are deleted faster than they arise.
-local TICKETS_TO_CHECK = 8
-
-local function ticket_field(ticket)
-  return format('t%.0f', ticket)
-end
-
--- Returns a worker's receipt, which has no ticket if it is new. Returns false if the worker is not
--- in the table.
+-- Returns a worker's receipt, or false if the worker is not in the table.
 local function find_receipt(worker)
   local record, receipt = unpack(call('HMGET', key, 'w' .. worker, 'v' .. worker))
   return record and decode_receipt(receipt)
 end
 
--- Moves a live worker's ticket to the queue's tail, or deletes a departed worker's fields. Returns
--- the new tail.
-local function check_ticket(ticket, tail)
-  local id = call('HGET', key, ticket_field(ticket)) or '-'
-  local receipt = find_receipt(id)
-  call('HDEL', key, ticket_field(ticket))
-  if not receipt then
-    call('HDEL', key, 'v' .. id, 'n' .. id, 'p' .. id)
-  -- A worker that was evicted and has published again holds a later ticket.
-  elseif receipt.ticket == ticket then
-    receipt.ticket = tail
-    call('HSET', key, ticket_field(tail), id, 'v' .. id, encode_receipt(receipt))
-    return tail + 1
-  end
-  return tail
-end
-
--- Returns a ticket at the queue's tail for a new receipt, and checks the oldest tickets.
-local function issue_ticket(worker)
-  local tickets, stamp = unpack(call('HMGET', key, 'tickets', 'stamp'))
-  local head, tail = decode_tickets(tickets)
-  -- The lease script deletes a departing worker's receipt only if the field `stamp` exists. So
-  -- create that field, even if no note has been published.
-  call('HSET', key, ticket_field(tail), worker, 'stamp', stamp or '0')
-  local new_head, new_tail = math.min(head + TICKETS_TO_CHECK, tail), tail + 1
-  for ticket = head, new_head - 1 do
-    new_tail = check_ticket(ticket, new_tail)
-  end
-  call('HSET', key, 'tickets', encode_tickets(new_head, new_tail))
-  return tail
-end
-
 -- Stores a receipt, and the field whose change it records.
 local function save_receipt(worker, receipt, field, value)
-  receipt.ticket = receipt.ticket or issue_ticket(worker)
+  -- The lease script deletes a departing worker's receipt only if the field `stamp` exists. So
+  -- create that field, even if no note has been published.
+  if receipt.is_new and not call('HGET', key, 'stamp') then
+    call('HSET', key, 'stamp', '0')
+  end
   call('HSET', key, 'v' .. worker, encode_receipt(receipt), field, value)
 end
 
@@ -530,7 +476,7 @@ local function read_version(state)
 end
 
 -- Returns a worker's part of the plan, with its stamp. A worker without a record has none, even if
--- the script of an earlier release has left its fields behind.
+-- its other fields are still there.
 local function read_part(worker)
   local record, receipt, part = unpack(call('HMGET', key, 'w' .. worker, 'v' .. worker, 'p' .. worker))
   return 'part ' .. decode_receipt(record and receipt).part .. ' ' .. sanitize_text(record and part)
@@ -626,9 +572,9 @@ local verb = ARGV[1]
 
 local stored = try('HMGET', key, 'table', 'more')
 local header, more = stored[1], stored[2]
--- A group that shares by pairs keeps a string under this key.
-if stored.err and not string.find(stored.err, 'WRONGTYPE') then
-  return stored
+if stored.err then
+  -- A group that shares by pairs keeps a string under this key.
+  return string.find(stored.err, 'WRONGTYPE') and 'pairs' or stored
 elseif not header then
   return 'none'
 elseif not (more and layout.is_known(header)) then
@@ -692,13 +638,15 @@ else -- 'read'
 end
 end
 
--- A last argument of this length and prefix is an echo: ../echo.rs. The script must not see it,
--- because some arguments are optional. An error needs no echo, because it grants nothing.
+-- The last argument is the echo: ../echo.rs. A call without one is refused before it has any effect,
+-- so that an adapter cannot lack the check of its replies unnoticed.
 local count = #ARGV
-local echo = ARGV[count]
+local echo = ARGV[count] or ''
 if #echo ~= 29 or string.sub(echo, 1, 13) ~= 'n-and-i:echo:' then
-  return run_script()
+  return { err = 'NOECHO the last argument must be an echo: send one as the example of n_and_i::scripts::Client does' }
 end
+-- The script must not see the echo, because some arguments are optional.
 ARGV[count] = nil -- luacheck: ignore 122
 local reply = run_script()
+-- An error needs no echo, because it grants nothing.
 return type(reply) == 'string' and echo .. ' ' .. reply or reply

@@ -17,19 +17,19 @@ pub(crate) use self::registry::Previous;
 const SCRIPTS: [(&str, &str); 4] = [
     (
         include_str!("../../../previous/scripts/register.lua"),
-        "2f1494490ec0a4dd1b307bced359544b726a4345",
+        "d44ba4038248c5b8ae5690da65d9db8bbd0559d6",
     ),
     (
         include_str!("../../../previous/scripts/hand-off.lua"),
-        "315f3c0e31cad044194e98c2992f3b209642790f",
+        "dbf87c77bda21e2129967ec6ba51d55a9581fbf2",
     ),
     (
         include_str!("../../../previous/scripts/lease.lua"),
-        "402493074dbbe17e01bf711aee1b8eddb19c6964",
+        "aeffba9d43fb0bc7fa53d0e75d9b4517d6961db0",
     ),
     (
         include_str!("../../../previous/scripts/view.lua"),
-        "65206d6ecec64b46a0375833061cb3a1da2c88bd",
+        "f46350eeeafbe6f873410a081f839b3dfa909838",
     ),
 ];
 
@@ -52,17 +52,6 @@ impl Version {
         }
         let position = CURRENT_HASHES.iter().position(|hash| *hash == call.script.sha1).unwrap();
         SCRIPTS[position].0
-    }
-
-    /// Returns the call with the arguments that this version sends. The last release sends the whole
-    /// key of a receipt, and not only the idempotency key.
-    pub(crate) fn adapt(self, call: &Call) -> Call {
-        let mut call = call.clone();
-        let is_previous_registration = self == Self::Previous && self.script(&call) == SCRIPTS[0].0;
-        if is_previous_registration && let Some(id) = call.arguments.get_mut(3) {
-            *id = format!("{}receipt:{id}", call.key.strip_suffix("guard").unwrap());
-        }
-        call
     }
 }
 

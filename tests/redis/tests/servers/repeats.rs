@@ -40,7 +40,7 @@ impl OpenInterval {
     fn run(&self, version: Version, call: &Call) -> Result<Reply, RegistrationError> {
         let url = format!("redis://worker:password@127.0.0.1:{}", self.server.port());
         let mut connection = redis::Client::open(url).unwrap().get_connection().unwrap();
-        let command = eval_command(version.script(call), &version.adapt(call));
+        let command = eval_command(version.script(call), call);
         let answer = echoes::query(command, &mut connection).unwrap();
         Ok(scripts::parse(&self.group, &answer)?.reply)
     }

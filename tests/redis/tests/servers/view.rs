@@ -141,7 +141,6 @@ async fn the_note_of_a_worker_that_left_is_deleted_even_if_it_only_reported_load
     }
 }
 
-/// The last release keeps a queue of the receipts' tickets, and checks it for each new receipt.
 #[tokio::test]
 async fn the_view_scripts_of_both_versions_keep_each_others_notes() {
     let server = RedisServer::start();

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use n_and_i::partitions::Says;
+use n_and_i::partitions::{Request, Says};
+use n_and_i::scripts::Call;
+use n_and_i::{Config, WorkerId};
 use n_and_i_test_support::RedisServer;
 use serde_json::{Value, json};
 
-use super::scripted::{Store, Worker};
+use super::scripted::{Store, Worker, run};
 use super::{assert_problems, look, report};
 
-/// The hand-off script of the last release, whose workers can still run the legacy protocol.
-const HAND_OFF: &str = include_str!("../../../../../tests/previous/scripts/hand-off.lua");
-/// The guard key of a group with that protocol. Each line has a field, a tab and the value.
+/// The guard key of a group with the legacy protocol for partitions. Each line has a field, a tab and the value.
 const LEGACY_HASH: &str = include_str!("../../../../../tests/previous/keys/legacy-hash.txt");
 
 /// The state, the partitions of each worker, those that stand by, and the partitions without an
@@ -223,12 +223,18 @@ fn workers_refused_for_their_config_or_version_are_reported_with_the_reason() {
         let mut refused =
             vec!["2 workers are refused: configured for 5 partitions at an interval of 3600s"];
         if let Store::Redis(server) = &store {
-            // It stands by, and is refused for its version alone.
-            let (terms, id) = ("0003600000 00004 1", "0000000000000000000000000000000f");
-            let start = ["EVAL", HAND_OFF, "1", "{x}:guard", terms, "0.15", id, "stand by", "old"];
-            let answer: String = server.command(&start);
-            assert!(answer.starts_with("terms "), "{answer}");
-            refused.push("1 worker is refused: the group is run by another version of n-and-i");
+            // This worker is refused for the version of its protocol alone.
+            let config = Config::new("x", Duration::from_hours(1)).unwrap();
+            let config = config.with_partitions(4).unwrap();
+            let request = Request::new(WorkerId::from_u128(15), Says::Stays);
+            let mut call = Call::lease(config.group(), &request);
+            let terms = call.arguments.iter_mut().find(|text| *text == "0003600000 00004 2");
+            *terms.unwrap() = "0003600000 00004 3".into();
+            let answer = run(server, &call);
+            assert!(answer.starts_with("other "), "{answer}");
+            // The latest refusal comes first.
+            let problem = "1 worker is refused: the group is run by another version of n-and-i";
+            refused.insert(0, problem);
         }
         assert_problems(&report(&store.url(), &[]), &refused);
     }
