@@ -5,9 +5,11 @@
 //! until the requests of all states have ended.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use event_listener::Event;
+
+use crate::mutex;
 
 /// How many states still have running requests, for each partition task of one worker. The key is
 /// the task's [generation](super::Partition::generation).
@@ -47,7 +49,7 @@ impl Admitting {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<i64, usize>> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+        mutex::lock(&self.counts)
     }
 }
 

@@ -6,12 +6,13 @@
 //! connection. If that read shows an active group, the adapter switches to the new connection.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::{Phase, ViewReply, ViewRequest};
 
 use crate::config::Group;
+use crate::mutex;
 
 /// The longest pause between two checks, in intervals.
 const MAX_PAUSE: u32 = 8;
@@ -54,7 +55,7 @@ impl Recheck {
         if !is_read || matches!(reply, ViewReply::Version(_)) {
             return false;
         }
-        let mut silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut silent = mutex::lock(&self.silent);
         if !Self::is_silent(reply) {
             silent.remove(group.tag());
             return false;

@@ -6,12 +6,14 @@
 //! A partition is pinned as soon as one save has failed. It is also pinned while a save hangs,
 //! because a rebalance could otherwise revoke it before that save times out.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::PartitionSet;
 use slab::Slab;
+
+use crate::mutex;
 
 /// The saves of one worker that have not succeeded yet.
 #[derive(Clone, Default)]
@@ -50,7 +52,7 @@ impl Unsaved {
     }
 
     fn lock(&self) -> MutexGuard<'_, Slab<SaveRecord>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        mutex::lock(&self.0)
     }
 }
 

@@ -1,13 +1,14 @@
 //! Lets the tasks of all partitions wait for the [`Limiter`]'s verdicts. It decides nothing itself.
 
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 
 use super::limiter::{Call, CallEnd, Limiter, TICKS, Verdict};
+use crate::mutex;
 use crate::runtime::Time;
 use crate::telemetry::storage::Operation;
 
@@ -94,7 +95,7 @@ impl Turns {
     }
 
     fn lock(&self) -> MutexGuard<'_, Limiter<Ticket>> {
-        self.limiter.lock().unwrap_or_else(PoisonError::into_inner)
+        mutex::lock(&self.limiter)
     }
 }
 
