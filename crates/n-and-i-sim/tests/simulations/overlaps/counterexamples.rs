@@ -1,7 +1,5 @@
 //! Cases that the solver of `tests/proof` has found against weaker timing rules, replayed on whole
 //! groups. Their faults must meet so exactly that the search does not find them.
-//!
-//! All but two give a task two owners in 0.1.13. Those two name the limit that they need.
 
 use super::case::ServerFault::{Failover, Flush, Slew, Step, StopReplication};
 use super::case::{Case, NEVER, Outage, Plan, ServerFault, Slow, turn};
