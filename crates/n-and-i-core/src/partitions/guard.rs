@@ -195,11 +195,8 @@ impl Guard {
     /// by an earlier guard. With partitions, pass the worker's own id. **With pairs, pass a fresh
     /// random id.**
     ///
-    /// The worker's own id is unsuitable with pairs, because a successor inherits its predecessor's
-    /// id in a [hand-off](crate::Machine::handle_hand_off). Both guards would then have the same
-    /// id. A new guard's request numbers start over, so the old registry would refuse its requests
-    /// as stale until its numbers passed those of the earlier guard. The successor would be blocked
-    /// for as long as its predecessor had been running.
+    /// A new guard's request numbers start over. So if it had the id of an earlier guard, the old
+    /// registry would refuse its requests as stale until its numbers passed those of that guard.
     pub fn new(worker: WorkerId, terms: Terms, now: Instant) -> Self {
         Self {
             terms,

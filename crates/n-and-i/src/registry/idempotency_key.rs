@@ -13,8 +13,7 @@ use super::random::random;
 /// repeat with the same index. Create one key for each [`Machine`](n_and_i_core::Machine), and
 /// [send it](crate::Request::with_idempotency_key) with all of that machine's registrations.
 ///
-/// **Two workers with the same key get the same index, and own the same tasks.** The worker's id
-/// cannot serve as the key, because a successor inherits the id of the worker that it replaces.
+/// **Two workers with the same key get the same index, and own the same tasks.**
 ///
 /// Processes that are restored from the same memory snapshot also have the same key. If your
 /// processes can be restored in this way, check after each reply whether the `Machine` has a lease,

@@ -151,7 +151,6 @@ fn the_guard_is_renewed_before_every_request_to_the_new_store() {
     check(&partitioned());
 }
 
-/// A successor inherits its predecessor's id, but not the request numbers of that worker's guard.
 #[test]
 fn with_pairs_the_guard_keeps_one_id_that_is_not_the_workers() {
     let requests = Move::finished(&config(), 1).take_requests();

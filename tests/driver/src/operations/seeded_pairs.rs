@@ -24,9 +24,10 @@ impl<R> SeededPairs<R> {
         Self { registry, random_id: OnceLock::new(), seeded_id: worker_id() }
     }
 
-    /// The first request has the worker's own id. Any other is inherited, and so already seeded.
     fn replace(&self, id: WorkerId) -> WorkerId {
-        if id == *self.random_id.get_or_init(|| id) { self.seeded_id } else { id }
+        let first = *self.random_id.get_or_init(|| id);
+        assert_eq!(id, first, "a worker must keep its id, even as a successor");
+        self.seeded_id
     }
 }
 
