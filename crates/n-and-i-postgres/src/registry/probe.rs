@@ -10,8 +10,8 @@ use crate::transaction::dry_run;
 /// The server answers a worker's first request without reading any note. So a second statement
 /// annotates a made-up renewal, which needs the functions and the columns for notes.
 pub(crate) async fn probe(connection: &mut PgConnection) -> sqlx::Result<()> {
-    const REQUEST: &str =
-        "SELECT n_and_i.renew_1('', 1, 1, '00000000-0000-0000-0000-000000000000', 1, '', 0, 0);
+    const REQUEST: &str = "SELECT n_and_i.serve_renewal_1(
+            '', 1, 1, '00000000-0000-0000-0000-000000000000', 1, '', 0, 0, false, false);
         SELECT n_and_i.annotate_1('', '00000000-0000-0000-0000-000000000000', 'ok ')";
     sqlx::raw_sql(AssertSqlSafe(dry_run(REQUEST))).execute(connection).await.map(drop)
 }
