@@ -17,8 +17,17 @@ pub(crate) trait Shared: Send + Sync {
     /// Returns whether the connection is known to be closed, for example by an idle timeout.
     fn is_closed(&mut self) -> BoxFuture<'_, bool>;
 
-    /// Sends a command for a group with this interval.
-    fn send<'a>(&'a mut self, command: &'a Cmd, interval: Duration) -> RedisFuture<'a, Value>;
+    /// Returns whether [`send`](Self::send) refuses the replies of a primary that sentinels have
+    /// replaced.
+    fn asks_sentinels(&self) -> bool;
+
+    /// Sends a command for the group with this guard key and this interval.
+    fn send<'a>(
+        &'a mut self,
+        command: &'a Cmd,
+        key: &str,
+        interval: Duration,
+    ) -> RedisFuture<'a, Value>;
 }
 
 impl<C: ConnectionLike + Clone + Send + Sync + 'static> Shared for C {
@@ -44,7 +53,11 @@ impl<C: ConnectionLike + Clone + Send + Sync + 'static> Shared for C {
         })
     }
 
-    fn send<'a>(&'a mut self, command: &'a Cmd, _: Duration) -> RedisFuture<'a, Value> {
+    fn asks_sentinels(&self) -> bool {
+        false
+    }
+
+    fn send<'a>(&'a mut self, command: &'a Cmd, _: &str, _: Duration) -> RedisFuture<'a, Value> {
         self.req_packed_command(command)
     }
 }

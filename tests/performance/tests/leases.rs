@@ -34,5 +34,6 @@ fn the_largest_group_uses_little_memory_and_three_commands_per_renewal() {
     assert!(answers.iter().all(|answer| answer.starts_with("same ")), "{:?}", answers[0]);
     let each = WORKERS as u64;
     let ran: Vec<u64> = after.iter().zip(before).map(|(after, before)| after - before).collect();
-    assert_eq!(ran, [each, each, each, 0, 0, 0]);
+    // The GET is for the record of the primary.
+    assert_eq!(ran, [each, each, each, 0, 0, each]);
 }

@@ -125,7 +125,7 @@ fn with_fred_losing_the_setting<S: Sharing>(config: &Config<S>) {
     group.check();
 }
 
-fn set_min_replicas(setup: &SentinelSetup, servers: Range<usize>, value: &str) {
+pub(crate) fn set_min_replicas(setup: &SentinelSetup, servers: Range<usize>, value: &str) {
     for server in servers {
         // A sentinel closes the clients' connections when it changes a server's role.
         let words = ["CONFIG", "SET", "min-replicas-to-write", value];

@@ -12,7 +12,7 @@ use n_and_i_test_support::{FaultProxy, RedisServer, Sentinel};
 use tokio::time::{sleep, timeout};
 
 use crate::support::{
-    HOUR, PATIENCE, register, sentinels, unconnected, url_of, wait_for_other_sentinels,
+    HOUR, PATIENCE, register, renew, sentinels, unconnected, url_of, wait_for_other_sentinels,
 };
 
 /// Far longer than anything here should take.
@@ -111,6 +111,83 @@ async fn a_sentinel_that_refuses_gets_one_attempt_in_each_interval() {
     let start = Instant::now();
     setup.register_until(SHORT, || setup.proxy.connections() >= connections + 6).await;
     assert!(start.elapsed() >= 5 * SHORT, "{:?}", start.elapsed());
+}
+
+/// Starts a stand-in for a dead host, whose connections fail after a second. Returns its port, and
+/// the number of connections that have not failed yet.
+fn dead_host() -> (u16, Arc<AtomicU32>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let pending = Arc::new(AtomicU32::new(0));
+    let count = Arc::clone(&pending);
+    thread::spawn(move || {
+        for stream in listener.incoming().map_while(Result::ok) {
+            let count = Arc::clone(&count);
+            count.fetch_add(1, Ordering::SeqCst);
+            thread::spawn(move || {
+                thread::sleep(Duration::from_secs(1));
+                count.fetch_sub(1, Ordering::SeqCst);
+                drop(stream);
+            });
+        }
+    });
+    (port, pending)
+}
+
+/// Waiting for the dead sentinel would delay every request that meets an attempt to reach it,
+/// whereas a busy machine delays only some.
+#[tokio::test]
+#[ignore = "long run in real time"]
+async fn a_reply_does_not_wait_for_a_sentinel_whose_last_attempt_has_failed() {
+    let server = RedisServer::start();
+    let (dead, pending) = dead_host();
+    let live = sentinels::<1>(&server, 0);
+    let registry = unconnected(&url_of(&live).replace("//", &format!("//127.0.0.1:{dead},")));
+    for has_partitions in [false, true] {
+        let quick_reply = async {
+            loop {
+                // At this interval, an attempt has time to fail, and the next one follows soon.
+                register(&registry, Duration::from_millis(500)).await.unwrap();
+                sleep(SHORT).await;
+                let meets_attempt = pending.load(Ordering::SeqCst) > 0;
+                let start = Instant::now();
+                if has_partitions {
+                    renew(&registry, HOUR).await.unwrap();
+                } else {
+                    register(&registry, HOUR).await.unwrap();
+                }
+                let is_quick = start.elapsed() < PATIENCE / 2;
+                if meets_attempt && is_quick && pending.load(Ordering::SeqCst) > 0 {
+                    break;
+                }
+            }
+        };
+        timeout(LIMIT / 3, quick_reply).await.expect("some reply must be quick");
+    }
+}
+
+#[tokio::test]
+async fn a_reply_waits_for_sentinels_that_are_all_down() {
+    let server = RedisServer::start();
+    let [mut sentinel] = sentinels(&server, 0);
+    let proxy = FaultProxy::start(sentinel.port());
+    let registry = unconnected(&format!("redis+sentinel://127.0.0.1:{}/primary", proxy.port()));
+    register(&registry, HOUR).await.unwrap();
+    sentinel.kill();
+    for _ in 0..2 {
+        register(&registry, HOUR).await.unwrap();
+    }
+
+    sentinel.restart();
+    proxy.silence_new(true);
+    let connections = proxy.connections();
+    while proxy.connections() == connections {
+        sleep(SHORT).await;
+        register(&registry, SHORT).await.unwrap();
+    }
+    let start = Instant::now();
+    register(&registry, HOUR).await.unwrap();
+    assert!(start.elapsed() >= PATIENCE, "{:?}", start.elapsed());
 }
 
 /// What a stand-in for a slow sentinel reports, and what it has seen.

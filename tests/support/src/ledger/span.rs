@@ -22,9 +22,16 @@ pub struct Span {
 }
 
 impl Span {
-    /// Panics if two spans with a task in common break a rule of the ledger. Spans of one worker
-    /// may overlap, because its next lease may begin while it drains.
+    /// Panics if the spans have a [violation](Self::violation).
     pub(crate) fn check(spans: &[Self]) {
+        if let Some(violation) = Self::violation(spans) {
+            panic!("{violation}");
+        }
+    }
+
+    /// Describes two spans with a task in common that break a rule of the ledger, if there are any.
+    /// Spans of one worker may overlap, because its next lease may begin while it drains.
+    pub fn violation(spans: &[Self]) -> Option<String> {
         for (position, a) in spans.iter().enumerate() {
             for b in &spans[position + 1..] {
                 let (first, second) = if a.from <= b.from { (a, b) } else { (b, a) };
@@ -32,10 +39,11 @@ impl Span {
                     && let Some(rule) =
                         first.tenure().conflict(&second.tenure(), OwnOverlap::Allowed)
                 {
-                    panic!("{rule}: {first} and {second}");
+                    return Some(format!("{rule}: {first} and {second}"));
                 }
             }
         }
+        None
     }
 
     fn tenure(&self) -> Tenure {
