@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use n_and_i::{SaveError, StateError, Storage};
 use n_and_i_postgres::PostgresStorage;
 use sqlx::{AssertSqlSafe, PgPool, Row};
@@ -15,28 +15,30 @@ use super::procedures::worker::Worker;
 use super::{Counters, Version, counters, save, sum, version_of};
 use crate::{Database, ask, comes_true, execute, pooler, waiting_for};
 
-/// The statement with which release 0.1.25 saves the key 7, with parameters for the version and the
-/// value. It compares the column `version` alone.
-const SAVE_OF_0_1_25: &str = "WITH writes AS (
+/// The version that release 0.2.0 loads and compares.
+const VERSION_OF_0_2_0: &str = "(stored.version # hashtextextended(stored.value::text, 0))";
+/// The statement with which release 0.2.0 saves the key 7. `$1` is the expected version, `$2` the
+/// value, and `$VERSION` stands for [`VERSION_OF_0_2_0`].
+const SAVE_OF_0_2_0: &str = "WITH writes AS (
         SELECT given.*, given.version IS NOT DISTINCT FROM
-            (SELECT version FROM counters AS stored WHERE stored.key = given.key) AS is_current
-        FROM unnest(ARRAY['7']::bigint[], ARRAY['$1']::bigint[], ARRAY['$2']::json[])
+            (SELECT $VERSION FROM counters AS stored WHERE stored.key = given.key) AS is_current
+        FROM unnest(ARRAY[E'7']::bigint[], ARRAY[E'$1']::bigint[], ARRAY[E'$2']::json[])
             WITH ORDINALITY AS given (key, version, value, position)
     ), unlocked AS (
         SELECT writes.* FROM writes JOIN counters AS stored
-            ON stored.key = writes.key AND stored.version = writes.version
+            ON stored.key = writes.key AND $VERSION # writes.version = 0
         FOR NO KEY UPDATE OF stored SKIP LOCKED
     ), updated AS (
         UPDATE counters AS stored SET version = stored.version + 1, value = unlocked.value
-        FROM unlocked WHERE stored.key = unlocked.key AND stored.version = unlocked.version
-        RETURNING unlocked.position, stored.version
+        FROM unlocked WHERE stored.key = unlocked.key
+        RETURNING unlocked.position, $VERSION AS version
     ), missing AS (
         SELECT DISTINCT ON (key) * FROM writes WHERE version IS NULL AND is_current ORDER BY key
     ), inserted AS (
-        INSERT INTO counters (key, version, value)
+        INSERT INTO counters AS stored (key, version, value)
         SELECT key, (extract(epoch FROM clock_timestamp()) * 1000000)::bigint, value FROM missing
         ON CONFLICT (key) DO NOTHING
-        RETURNING key, version
+        RETURNING key, $VERSION AS version
     ), written AS (
         SELECT position, version FROM updated UNION ALL
         SELECT missing.position, inserted.version FROM inserted JOIN missing USING (key)
@@ -125,12 +127,15 @@ impl Additions {
         .await;
     }
 
-    async fn by_storage_of_0_1_25(&self, pool: &PgPool) {
+    async fn by_storage_of_0_2_0(&self, pool: &PgPool) {
+        let load = format!(
+            "SELECT {VERSION_OF_0_2_0} || ' ' || value::text::int + 1 FROM counters AS stored"
+        );
+        let save = SAVE_OF_0_2_0.replace("$VERSION", VERSION_OF_0_2_0);
         self.make(async || {
-            let loaded = ask(pool, "SELECT version || ' ' || value::text::int + 1 FROM counters");
-            let loaded = loaded.await;
+            let loaded = ask(pool, &load).await;
             let (from, value) = loaded.split_once(' ').unwrap();
-            let sql = SAVE_OF_0_1_25.replace("$1", from).replace("$2", value);
+            let sql = save.replace("$1", from).replace("$2", value);
             let row = sqlx::raw_sql(AssertSqlSafe(sql)).fetch_one(pool).await.unwrap();
             row.get::<Version, _>(0).map(Some).ok_or(SaveError::Conflict)
         })
@@ -192,16 +197,18 @@ async fn two_storages_and_psql_lose_no_addition_to_one_key_directly_or_through_p
 }
 
 #[tokio::test]
-async fn no_addition_is_lost_beside_a_storage_of_0_1_25_if_psql_raises_the_version() {
+async fn no_addition_is_lost_beside_psql_and_a_storage_of_0_2_0() {
     let (database, pool) = database_with_a_counter().await;
     let additions = Additions::default();
-    let saves =
-        async { tokio::join!(additions.by_storage(&pool), additions.by_storage_of_0_1_25(&pool)) };
-    let update = format!("{ADD}, version = version + 1");
-    additions.by_psql_during(&database, &database.url(), &update, saves).await;
-    additions.assert_stored(&pool).await;
+    let add_beside = async |update: &str| {
+        let saves = join(additions.by_storage(&pool), additions.by_storage_of_0_2_0(&pool));
+        additions.by_psql_during(&database, &database.url(), update, saves).await;
+        additions.assert_stored(&pool).await;
+    };
+    add_beside(&format!("{ADD}, version = version + 1")).await;
     let raises = ask(&pool, "SELECT (version - 1)::text FROM counters").await;
     assert_eq!(raises, sum(&pool).await, "each write must raise the column by one");
+    add_beside(ADD).await;
 }
 
 #[tokio::test]
