@@ -90,10 +90,15 @@ pub(super) async fn host(
         timeout,
         shares_loads,
     };
-    let state = KeyedState::new(peers.handle(), connection)
+    let mut state = KeyedState::new(peers.handle(), connection)
         .with_storage_timeout(timeout)
         .with_idle_timeout(idle_timeout)
         .with_capacity(capacity);
+    // Leave half of the workers at the usual age, which is too long to reach. A reload repairs an
+    // outdated value, and so can hide a wrong answer from the checker.
+    if worker.random().chance(0.5) {
+        state = state.with_reload_age(Duration::from_secs(worker.random().pick(&[2, 5])));
+    }
     let service = Arc::new(Service {
         worker: Arc::clone(&worker),
         state,

@@ -4,11 +4,13 @@ use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
+use futures_util::StreamExt;
 use futures_util::future::{join, join_all};
 use n_and_i::{SaveError, StateError, Storage};
 use n_and_i_postgres::PostgresStorage;
 use sqlx::{AssertSqlSafe, PgPool, Row};
 use tokio::task::spawn_blocking;
+use tokio::time;
 
 use super::procedures::until_ok;
 use super::procedures::worker::Worker;
@@ -65,6 +67,58 @@ async fn an_update_after_an_operators_correction_fails_once_and_then_builds_on_i
     assert!(matches!(first, Err(StateError::Conflict)), "{first:?}");
     assert_eq!(worker.state().update(&7, add).await.unwrap(), Ok(101));
     assert_eq!(ask(&pool, "SELECT value::text FROM accounts").await, "101");
+}
+
+/// Skips so much time that a worker reloads its values.
+async fn skip_six_minutes() {
+    time::pause();
+    time::advance(Duration::from_mins(6)).await;
+    time::resume();
+}
+
+#[tokio::test]
+async fn a_correction_reaches_watchers_and_refused_updates_without_a_conflict() {
+    let database = Database::new();
+    let pool = database.pool(1);
+    let worker = Worker::start(&pool).await;
+    let mut watch = until_ok(async || worker.state().watch(&7).await).await;
+    assert_eq!(watch.next().await.as_deref(), Some(&0));
+    let pay = |balance: &mut i64| {
+        if *balance < 5 {
+            return Err("insufficient funds");
+        }
+        *balance -= 5;
+        Ok(*balance)
+    };
+    execute(&pool, "INSERT INTO accounts VALUES (7, 1, '100')").await;
+    assert_eq!(worker.state().update(&7, pay).await.unwrap(), Err("insufficient funds"));
+
+    skip_six_minutes().await;
+    let corrected = time::timeout(Duration::from_mins(2), watch.next()).await.expect("a reload");
+    assert_eq!(corrected.as_deref(), Some(&100));
+    assert_eq!(worker.state().update(&7, pay).await.unwrap(), Ok(95));
+    assert_eq!(ask(&pool, "SELECT value::text FROM accounts").await, "95");
+}
+
+#[tokio::test]
+async fn a_reload_keeps_a_value_that_row_security_has_hidden() {
+    let database = Database::new();
+    let admin = database.pool(1);
+    let (user, pool) = database.user().await;
+    execute(&admin, &format!("GRANT CREATE ON SCHEMA public TO {user}")).await;
+    let worker = Worker::start(&pool).await;
+    worker.write(7, 9).await;
+    let _keeps_key_in_memory = worker.state().watch(&7).await.unwrap();
+    let hide = "ALTER TABLE accounts ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY";
+    execute(&admin, hide).await;
+
+    skip_six_minutes().await;
+    let has_reloaded = format!(
+        "SELECT bool_or(query LIKE '%polrelid%' AND state = 'idle')
+        FROM pg_stat_activity WHERE usename = '{user}'"
+    );
+    comes_true(&admin, &has_reloaded).await;
+    assert_eq!(worker.read(7).await, 9);
 }
 
 #[tokio::test]

@@ -63,8 +63,8 @@ pub(super) struct Row {
     /// Checks the key's history, and holds its stored value.
     pub(super) checker: Checker,
     pub(super) version: u64,
-    /// The latest version that a load or a save has returned to each worker.
-    known: BTreeMap<(usize, usize), u64>,
+    /// The highest version that a load or a save has returned to each worker, and when it first did.
+    known: BTreeMap<(usize, usize), (u64, Duration)>,
     /// Who read the row last, and when.
     last_load: Option<(Owner, Duration)>,
     /// Callers make no updates until then.
@@ -92,8 +92,14 @@ pub(super) struct Write {
 }
 
 impl Row {
-    pub(super) fn tell(&mut self, owner: Owner, version: u64) {
-        self.known.insert((owner.pod, owner.worker), version);
+    /// Records that a call returns `version` to `owner`. Returns whether that worker already knows a
+    /// higher version.
+    pub(super) fn tell(&mut self, owner: Owner, version: u64, now: Duration) -> bool {
+        let known = self.known.entry((owner.pod, owner.worker)).or_insert((version, now));
+        if version > known.0 {
+            *known = (version, now);
+        }
+        version < known.0
     }
 
     /// Returns the worker that has read the row last, if it did so while `write` was under way.
@@ -102,8 +108,10 @@ impl Row {
         if at > write.sent_at { Some(loader) } else { None }
     }
 
-    fn is_known_to(&self, owner: Owner) -> bool {
-        self.known.get(&(owner.pod, owner.worker)) == Some(&self.version)
+    /// Returns whether `owner` had learned the row's current version before `time`.
+    fn was_known_to(&self, owner: Owner, time: Duration) -> bool {
+        let known = self.known.get(&(owner.pod, owner.worker));
+        known.is_some_and(|&(version, since)| version == self.version && since < time)
     }
 }
 
@@ -136,7 +144,7 @@ impl Database {
         }
         let row = self.row(key);
         row.last_load = Some((reader, now));
-        ledger.count("loads of unchanged keys", row.is_known_to(reader).into());
+        ledger.count("loads of unchanged keys", row.was_known_to(reader, now).into());
         (row.checker.stored().clone(), row.version)
     }
 
@@ -163,7 +171,8 @@ impl Database {
         if checks_version && write.from != row.version {
             let is_awaited = write.reply.strong_count() > 0;
             ledger.count(if is_awaited { "conflicts" } else { "fenced late saves" }, 1);
-            row.surprises += u64::from(!row.is_known_to(write.sender));
+            // A reload may have returned the version while the save was already under way.
+            row.surprises += u64::from(!row.was_known_to(write.sender, write.sent_at));
             return None;
         }
         if checks_version && write.previous != *row.checker.stored() {

@@ -34,6 +34,7 @@ fn each_key_is_linearizable() {
         "ended watches",
         "database outages",
         "loads of unchanged keys",
+        "reloads that a save overtakes",
         "calls of `load_many`",
         "shared saves",
         "conflicts",

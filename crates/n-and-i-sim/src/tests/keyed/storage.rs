@@ -103,7 +103,9 @@ impl Connection {
         }
         worker.time.sleep(self.delay(fault == Some(Fault::SlowReply))).await;
         for &(key, _, version) in &rows {
-            self.database.lock().row(key).tell(worker.owner, version);
+            let now = worker.time.true_time();
+            let is_overtaken = self.database.lock().row(key).tell(worker.owner, version, now);
+            worker.ledger.lock().count("reloads that a save overtakes", is_overtaken.into());
         }
         Ok(rows)
     }
@@ -154,7 +156,7 @@ impl Connection {
             return Err(SaveError::Unknown("the reply is lost".into()));
         }
         let version = reply.get().copied().flatten().ok_or(SaveError::Conflict)?;
-        self.database.lock().row(key).tell(worker.owner, version);
+        self.database.lock().row(key).tell(worker.owner, version, worker.time.true_time());
         Ok(version)
     }
 
