@@ -1,6 +1,6 @@
 //! Current replicas understand what the last release sends, and send what it understands.
 //!
-//! The samples are the bytes that released replicas sent. Of what current replicas send, the tests
+//! The samples are the bytes that the last release sent. Of what current replicas send, the tests
 //! check only what the last release depends on.
 
 use std::sync::Arc;
@@ -28,9 +28,8 @@ macro_rules! sample {
 /// A forwarded request whose original URI was only a path.
 const REQUEST: &str = sample!("request");
 /// A forwarded request whose original URI had a scheme and an authority, as it always has in
-/// HTTP/2. It names no recipient.
+/// HTTP/2.
 const WITH_ORIGIN: &str = sample!("request-with-origin");
-const WITHOUT_RECIPIENT: &str = sample!("request-without-recipient");
 const NOT_OWNER: &str = sample!("refusal-not-owner");
 const NOT_SERVED: &str = sample!("refusal-not-served");
 const OTHER_WORKER: &str = sample!("refusal-other-worker");
@@ -169,16 +168,13 @@ async fn the_owner_runs_a_request_of_the_last_release_with_its_original_uri() {
     let receiver = Receiver::start(layer(&owner)).await;
 
     let (request, with_origin) = (Message::parse(REQUEST).await, Message::parse(WITH_ORIGIN).await);
-    let joined = with_origin.clone().with(MARKER, &format!("https://shop.example/?recipient={id}"));
+    let joined = format!("https://shop.example/?recipient={id}");
+    let joined = with_origin.clone().without(RECIPIENT).with(MARKER, &joined);
     let with_host = r#"https://shop.example/counters/0?text=a%20b "shop.example" b"hello""#;
     for (request, seen) in [
         (request.with(RECIPIENT, &id), r#"/scores/1 "game.example" b"42""#),
         (with_origin.with(RECIPIENT, &id), with_host),
         (joined, with_host),
-        (
-            Message::parse(WITHOUT_RECIPIENT).await,
-            r#"/counters/0?text=a%20b "shop.example" b"hello""#,
-        ),
     ] {
         let response = request.send_to(&receiver.address).await;
         assert_eq!((response.status(), &*response.body), ("200", seen), "{request:?}");
