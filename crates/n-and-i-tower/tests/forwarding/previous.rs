@@ -3,12 +3,14 @@
 //! The samples are the bytes that the last release sent. Of what current replicas send, the tests
 //! check only what the last release depends on.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use axum::Router;
-use axum::extract::Request;
+use axum::extract::{ConnectInfo, Request};
+use axum::{Extension, Router};
+use http::Uri;
 use n_and_i::{KeyedState, MemoryStorage};
 use n_and_i_tower::{ForwardLayer, Miss};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -18,6 +20,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use crate::clock::PacedClock;
 use crate::group::{Group, MARKER, RECIPIENT, id_of, layer, until_owner_of_first_partition};
 use crate::servers::{front, listen};
+use crate::transport::serve;
 
 macro_rules! sample {
     ($name:literal) => {
@@ -79,6 +82,14 @@ impl Message {
         let mut message = self.without(name);
         message.headers.push((name.to_owned(), value.to_owned()));
         message
+    }
+
+    /// Adds so many headers that a replica has to join its own two.
+    fn at_header_limit(mut self) -> Self {
+        for number in self.headers.len()..99 {
+            self = self.with(&format!("x-{number}"), "1");
+        }
+        self
     }
 
     /// Returns the client's request from which a replica made this forwarded request.
@@ -244,14 +255,65 @@ async fn at_the_header_limit_the_recipient_is_joined_to_the_marker_as_the_last_r
     let (address, mut received) = previous_owner(NOT_OWNER, 0).await;
     let (owner, forward) = Group::with_owner(&address).await;
     let joined = format!("https://shop.example/?recipient={}", id_of(owner.handle()).await);
-    let mut request = Message::parse(WITH_ORIGIN).await.original();
-    for number in request.headers.len()..99 {
-        request = request.with(&format!("x-{number}"), "1");
-    }
+    let request = Message::parse(WITH_ORIGIN).await.original().at_header_limit();
     let _clock = PacedClock::start();
     assert_eq!(request.send_to(&front(forward).await).await.status(), "200");
     let attempt = received.try_recv().unwrap();
     assert_eq!((attempt.header(MARKER), attempt.header(RECIPIENT)), (Some(&*joined), None));
+}
+
+/// Serves `forward` as if each connection came from `peer`, and returns the server's address. The
+/// handler answers with the address that it sees.
+async fn connected_to(peer: &str, forward: ForwardLayer) -> String {
+    let (listener, address) = listen().await;
+    let show = async |client: ConnectInfo<SocketAddr>| client.to_string();
+    let peer = Extension(ConnectInfo(peer.parse::<SocketAddr>().unwrap()));
+    serve(listener, Router::new().fallback(show).layer(forward).layer(peer));
+    address
+}
+
+/// With `0.0.0.0`, code that trusts only private proxies would ignore the ingress's header.
+#[tokio::test(start_paused = true)]
+async fn a_request_of_the_last_release_keeps_the_address_of_its_sender() {
+    let owner = Group::new().owner("a:1").await;
+    let id = id_of(owner.handle()).await;
+    let _clock = PacedClock::start();
+    let receiver = connected_to("10.0.0.2:7", layer(&owner)).await;
+    for (sample, origin) in [(REQUEST, ""), (WITH_ORIGIN, "https://shop.example")] {
+        let request = Message::parse(sample).await.with(RECIPIENT, &id);
+        let joined = format!("{origin}/?recipient={id}");
+        for request in [request.clone(), request.without(RECIPIENT).with(MARKER, &joined)] {
+            assert_eq!(request.send_to(&receiver).await.body, "10.0.0.2:7", "{request:?}");
+        }
+    }
+}
+
+/// The last release passes on a client's copy of any other header, so the address cannot be in one.
+/// It parses the marker as a URI, and uses only the scheme, the authority and a joined recipient.
+#[tokio::test(start_paused = true)]
+async fn the_clients_address_needs_no_header_and_leaves_the_marker_readable_for_the_last_release() {
+    let (address, mut received) = previous_owner(NOT_OWNER, 0).await;
+    let (owner, forward) = Group::with_owner(&address).await;
+    let id = id_of(owner.handle()).await;
+    let _clock = PacedClock::start();
+    let sender = connected_to("[fe80::1%2]:7", forward).await;
+    for sample in [REQUEST, WITH_ORIGIN] {
+        let expected = Message::parse(sample).await.with(RECIPIENT, &id);
+        let origin: Uri = expected.header(MARKER).unwrap().parse().unwrap();
+        for request in [expected.original(), expected.original().at_header_limit()] {
+            assert_eq!(request.send_to(&sender).await.status(), "200");
+            let attempt = received.try_recv().unwrap();
+            let text = attempt.header(MARKER).unwrap();
+            let marker: Uri = text.parse().unwrap();
+            assert_eq!(marker.scheme(), origin.scheme());
+            assert_eq!(marker.authority(), origin.authority());
+            assert_eq!(marker.path().trim_end_matches('/'), "/[fe80::1%2]:7");
+
+            let joined = text.split_once("/?recipient=").map(|(_, recipient)| recipient);
+            assert_eq!(attempt.header(RECIPIENT).or(joined), Some(&*id));
+            assert_eq!(attempt.without(MARKER).without(RECIPIENT).headers, request.headers);
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
