@@ -32,7 +32,7 @@ use crate::telemetry::reports::Reports;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Starts a worker that only serves requests, with the loop that the guide shows.
-fn reading_changes(mut peers: Peers<Partitions>) -> Handle {
+pub(crate) fn reading_changes(mut peers: Peers<Partitions>) -> Handle {
     let worker = peers.handle();
     tokio::spawn(async move { while peers.next().await.is_some() {} });
     worker
