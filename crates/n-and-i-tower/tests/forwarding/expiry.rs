@@ -134,6 +134,38 @@ async fn a_handler_may_use_the_whole_drain_timeout_and_then_counts_as_unknown() 
     }
 }
 
+/// A loop over `next` gets only one interval for its own jobs, but that does not limit a permit.
+#[tokio::test(start_paused = true)]
+async fn in_a_rebalance_a_handler_gets_the_whole_default_drain_timeout_with_either_loop() {
+    for start in [reading_changes, running_each] {
+        let server = Server::new();
+        let join = || start(paused::join(server.registry(), paused::partitions(2)));
+        let worker = join();
+        sleep(30 * SECOND).await;
+        let layer = ForwardLayer::new(worker.clone(), key_after::<i32>("/"));
+        let _newcomer = join();
+        // Start new handlers until a partition is revoked, so that the last ones start just before.
+        let mut calls = Vec::new();
+        while worker.status().partitions.len() == 2 {
+            assert!(calls.len() < 2_000, "a partition must be revoked");
+            for (path, seconds) in [("/0", 19), ("/1", 19), ("/0", 22), ("/1", 22)] {
+                let layer = layer.clone();
+                let call = async move { call_slow(&layer, path, seconds * SECOND).await };
+                calls.push((seconds, tokio::spawn(call)));
+            }
+            sleep(SECOND / 4).await;
+        }
+        let mut cancelled = Vec::new();
+        for (seconds, call) in calls {
+            if has_expired(&call.await.unwrap()) {
+                cancelled.push(seconds);
+            }
+        }
+        cancelled.dedup();
+        assert_eq!(cancelled, [22]);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn rebalances_cancel_only_the_handlers_whose_partitions_move() {
     for start in [reading_changes, running_each] {
