@@ -290,6 +290,19 @@ async fn an_owner_that_was_cut_off_aborts_its_stream_once_it_learns_of_its_succe
     assert_aborted(reader).await;
 }
 
+/// `Handle::refresh_owners` waits for only one second, so it would never succeed here.
+#[tokio::test(start_paused = true)]
+async fn a_stream_is_aborted_even_if_each_refresh_of_the_owners_takes_over_a_second() {
+    let server = Server::new();
+    let link = server.link().with_view_latency(1.2);
+    let worker = reading_changes(paused::join(link, paused::partitions(1)));
+    until_owner_of_first_partition(&worker).await;
+    let reader = listen_to(&ForwardLayer::new(worker.clone(), key_of), "/key").await;
+    let _successor = reading_changes(paused::join(server.registry(), paused::partitions(1)));
+    worker.force_drain().unwrap();
+    assert_aborted(reader).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_stream_is_aborted_if_its_key_moves_to_a_group_with_fewer_partitions() {
     let group = Group::new();
