@@ -44,8 +44,7 @@ fn roll_out_and_back(url: &str, sharing: &str) {
     for (position, release) in [(0, Current), (1, Current), (0, Previous), (1, Previous)] {
         let successor = group.start(release, &["--standby=10m"]);
         let mut leaver = std::mem::replace(&mut workers[position], successor);
-        leaver.exec.signal(Signal::TERM);
-        leaver.exec.end();
+        leaver.stop();
         let next = eventually("the successor works", || group.latest_run(&workers[position]));
         let last = group.latest_run(&leaver).unwrap();
         let pause = next.began.saturating_sub(last.last_seen);
@@ -146,7 +145,8 @@ fn on_postgres_a_previous_worker_joins_a_group_that_balances_by_load() {
     balance_drain_and_crash(&TestDatabase::create().url(), [Current, Previous]);
 }
 
-/// The previous release leaves no record of a move, so the current worker must find its guard.
+/// The previous release leaves no record of a move in the old place, so the current worker must
+/// find its guard.
 fn join_a_move(url: &str, sharing: &str) {
     let old_server = RedisServer::start();
     let mut group = Group::new(&old_server.url(), &["--interval", MEDIUM_INTERVAL, sharing]);
@@ -174,6 +174,84 @@ fn with_pairs_a_current_worker_joins_a_move_that_the_previous_release_has_begun(
 #[ignore = "needs the previous release"]
 fn a_current_worker_joins_a_move_to_postgres_that_the_previous_release_has_begun() {
     join_a_move(&TestDatabase::create().url(), PARTITIONS);
+}
+
+/// Replaces the new worker of an unfinished move by one of the other release, and rolls that back:
+/// first while the old group runs, and then after the takeover.
+fn roll_out_and_back_in_a_move(url: &str, sharing: &str) {
+    let old_server = RedisServer::start();
+    let mut group = Group::new(&old_server.url(), &["--interval", MEDIUM_INTERVAL, sharing]);
+    let mut old = group.start(Previous, &[]);
+    group.settle_evenly(&[&old]);
+
+    group.move_to(url);
+    let moved_from = ["--moved-from", &old_server.url()];
+    let mut worker = group.start(Previous, &moved_from);
+    for release in [Current, Previous] {
+        let successor = group.start(release, &moved_from);
+        std::mem::replace(&mut worker, successor).stop();
+        worker.exec.wait_for_error("waits for the old group to end");
+        assert!(group.latest_run(&worker).is_none(), "{release:?} must wait for the old group");
+    }
+    old.stop();
+    group.settle_evenly(&[&worker]);
+    for release in [Current, Previous] {
+        let successor = group.start(release, &moved_from);
+        std::mem::replace(&mut worker, successor).stop();
+        group.settle_evenly(&[&worker]);
+    }
+}
+
+#[test]
+#[ignore = "needs the previous release"]
+fn pairs_roll_out_and_back_in_the_middle_of_a_move() {
+    roll_out_and_back_in_a_move(&RedisServer::start().url(), WIDE_GAP);
+}
+
+#[test]
+#[ignore = "needs the previous release"]
+fn partitions_roll_out_and_back_in_the_middle_of_a_move_to_postgres() {
+    roll_out_and_back_in_a_move(&TestDatabase::create().url(), PARTITIONS);
+}
+
+/// Lets a worker of this release take over in a move. Then stops it, and makes the old server
+/// forget the group, as after a long outage. Only the move's records remain to be found.
+fn after_an_outage_in_a_move(
+    release: Release,
+    old_server: &RedisServer,
+    url: &str,
+    sharing: &str,
+) -> Group {
+    let mut group = Group::new(&old_server.url(), &["--interval", MEDIUM_INTERVAL, sharing]);
+    let mut old = group.start(Previous, &[]);
+    group.settle_evenly(&[&old]);
+
+    group.move_to(url);
+    let mut worker = group.start(release, &["--moved-from", &old_server.url()]);
+    old.stop();
+    group.settle_evenly(&[&worker]);
+    worker.stop();
+    assert_eq!(old_server.command::<u32>(&["DEL", "{x}:guard"]), 1);
+    group
+}
+
+fn roll_back_after_an_outage_in_a_move(url: &str, sharing: &str) {
+    let old_server = RedisServer::start();
+    let mut group = after_an_outage_in_a_move(Current, &old_server, url, sharing);
+    let worker = group.start(Previous, &["--moved-from", &old_server.url()]);
+    group.settle_evenly(&[&worker]);
+}
+
+#[test]
+#[ignore = "needs the previous release"]
+fn with_pairs_a_previous_worker_finds_the_record_of_a_current_workers_move() {
+    roll_back_after_an_outage_in_a_move(&RedisServer::start().url(), WIDE_GAP);
+}
+
+#[test]
+#[ignore = "needs the previous release"]
+fn on_postgres_a_previous_worker_finds_the_record_of_a_current_workers_move() {
+    roll_back_after_an_outage_in_a_move(&TestDatabase::create().url(), PARTITIONS);
 }
 
 /// Users keep their copies of `run_tasks.py` and `run-tasks.mjs` when they upgrade the command.
