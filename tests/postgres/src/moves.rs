@@ -12,8 +12,10 @@ use sqlx::PgPool;
 use super::upgrade::{GRANTS, database_with};
 use super::{Database, comes_true, execute};
 
-/// Selects the record of a move, whose interval is a week.
+/// Selects the records of a move, whose interval is a week.
 const RECORD: &str = "interval_millis = 604800000";
+/// The rows that a release has stored in a move from the name `feeds` to `moved`.
+const STORED_RECORDS: &str = include_str!("../../stored/format-8/move-records.sql");
 
 fn config() -> Config<Partitions> {
     let config = Config::new("moved", Duration::from_secs(2)).unwrap();
@@ -76,17 +78,42 @@ async fn a_table_that_has_been_silent_for_seven_intervals_does_not_count_as_the_
 }
 
 #[tokio::test]
-async fn the_record_of_a_move_admits_a_restart_for_seven_weeks_but_no_longer() {
-    let (_database, admin, new) = start().await;
+async fn each_record_of_a_move_admits_a_restart_for_seven_weeks_but_no_longer() {
+    async fn check(is_old_aged: bool) {
+        let (_old_database, old_admin, old) = start().await;
+        let (_new_database, new_admin, new) = start().await;
+        create_group(&old).await;
+        let registry = new.moved_from(old);
+        assert!(takes_over(registry.clone()).await);
+        let has_record = format!("SELECT count(*) = 1 FROM n_and_i.groups_1 WHERE {RECORD}");
+        for admin in [&old_admin, &new_admin] {
+            comes_true(admin, &has_record).await;
+        }
+
+        let aged = if is_old_aged { &old_admin } else { &new_admin };
+        for (weeks, is_admitted) in [(6.9, true), (7.1, false)] {
+            silence(&old_admin, "name = '{moved}'", 7.1).await;
+            silence(aged, RECORD, weeks).await;
+            assert_eq!(takes_over(registry.clone()).await, is_admitted, "after {weeks} weeks");
+        }
+    }
+    tokio::join!(check(true), check(false));
+}
+
+#[tokio::test]
+async fn a_second_attempt_that_names_another_old_store_waits() {
+    let (_database, _admin, new) = start().await;
     let old = MemoryRegistry::new();
     create_group(&old).await;
     assert!(takes_over(new.clone().moved_from(old)).await);
-    comes_true(&admin, &format!("SELECT count(*) = 1 FROM n_and_i.groups_1 WHERE {RECORD}")).await;
+    assert!(!takes_over(new.moved_from(MemoryRegistry::new())).await);
+}
 
-    // The old store has forgotten the group by now.
-    for (weeks, is_admitted) in [(6.9, true), (7.1, false)] {
-        silence(&admin, RECORD, weeks).await;
-        let registry = new.clone().moved_from(MemoryRegistry::new());
-        assert_eq!(takes_over(registry).await, is_admitted, "after {weeks} weeks");
-    }
+#[tokio::test]
+async fn the_stored_records_of_a_move_admit_a_restart() {
+    let (_database, admin, registry) = start().await;
+    execute(&admin, STORED_RECORDS).await;
+    silence(&admin, RECORD, 1.0).await;
+    let renamed = registry.clone().moved_from(registry).with_old_name("feeds").unwrap();
+    assert!(takes_over(renamed).await);
 }

@@ -1,7 +1,10 @@
 //! How a worker is told where its group was.
 
+use std::process::Stdio;
+
 use n_and_i_lease_table_tests::damage::reveals;
 use n_and_i_test_support::{FaultProxy, RedisServer, TestDatabase, eventually};
+use rustix::process::Signal;
 
 use super::{shell, start_shell};
 use crate::child::{Program, json, program};
@@ -53,12 +56,28 @@ fn a_moved_from_url_that_reaches_the_same_server_does_not_block_the_worker() {
     }
 }
 
+/// Returns when another session of the database has last begun a query.
+fn latest_query(database: &TestDatabase) -> String {
+    const QUERY: &str = "SELECT max(query_start) FROM pg_stat_activity
+        WHERE datname = current_database() AND backend_type = 'client backend'
+            AND application_name <> 'psql'";
+    let output =
+        database.client("psql").args(["-Atc", QUERY]).stdout(Stdio::piped()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
 #[test]
 fn a_worker_waits_unready_and_stores_nothing_if_the_old_store_has_no_such_group() {
     let (server, database) = (RedisServer::start(), TestDatabase::create());
     let directory = tempfile::tempdir().unwrap();
     let ready = directory.path().join("ready");
-    for url in [server.url(), database.url()] {
+    // Each of these returns another value after each search.
+    let in_redis = || server.calls("evalsha").to_string();
+    let in_postgres = || latest_query(&database);
+    let stores: [(_, &dyn Fn() -> String); 2] =
+        [(server.url(), &in_redis), (database.url(), &in_postgres)];
+    for (url, latest_search) in stores {
         for sharing in ["--partitions=4", "--prefix=pairs:"] {
             let old = ["--moved-from", &url, "--moved-from-name=y", "--moved-from-prefix=a:"];
             let new = RedisServer::start();
@@ -67,8 +86,10 @@ fn a_worker_waits_unready_and_stores_nothing_if_the_old_store_has_no_such_group(
             let worker = start_shell(&new, "1s", &options, WORKS);
             let error = worker.wait_for_error("finds no group");
             assert!(error.contains("a:") && error.contains("--moved-from-prefix"), "{error}");
-            let calls = new.calls("evalsha");
-            eventually("it searches again", || (new.calls("evalsha") > calls + 1).then_some(()));
+            for _ in 0..2 {
+                let before = latest_search();
+                eventually("it searches again", || (latest_search() != before).then_some(()));
+            }
             assert!(!ready.exists() && worker.stdout().is_empty());
             assert_eq!([&server, &new].map(|redis| redis.command::<u64>(&["DBSIZE"])), [0, 0]);
         }
@@ -76,17 +97,44 @@ fn a_worker_waits_unready_and_stores_nothing_if_the_old_store_has_no_such_group(
 }
 
 #[test]
-fn the_record_of_a_move_is_not_listed_as_a_group() {
+fn a_second_attempt_with_a_wrong_old_prefix_or_server_waits() {
+    let [old, wrong, new] = [(); 3].map(|()| RedisServer::start());
+    let directory = tempfile::tempdir().unwrap();
+    let ready = directory.path().join("ready");
+    let old_worker = start_shell(&old, "1s", &["--partitions=1", "--prefix=prod:"], WORKS);
+    old_worker.wait_for("started");
+    let attempt = |server: &RedisServer, prefix| {
+        let moved = ["--moved-from", &server.url(), "--moved-from-prefix", prefix];
+        let options = ["--partitions=1", "--ready-file", ready.to_str().unwrap()];
+        start_shell(&new, "1s", &[&moved[..], &options].concat(), WORKS)
+    };
+    let mut first = attempt(&old, "prod:");
+    eventually("the first attempt is ready", || ready.exists().then_some(()));
+    first.signal(Signal::TERM);
+    first.end();
+
+    for (server, prefix) in [(&old, "test:"), (&wrong, "prod:")] {
+        let second = attempt(server, prefix);
+        second.wait_for_error("finds no group");
+        assert!(!ready.exists() && second.stdout().is_empty());
+    }
+}
+
+#[test]
+fn the_records_of_a_move_are_not_listed_as_groups() {
     let (old, new, database) = (RedisServer::start(), RedisServer::start(), TestDatabase::create());
     let old_worker = start_shell(&old, "1s", &["--partitions=4"], WORKS);
     old_worker.wait_for("started");
     let places = [["--redis", &new.url()], ["--postgres", &database.url()]]
         .map(|place| place.map(str::to_owned));
-    for [option, url] in &places {
+    let _workers = places.each_ref().map(|[option, url]| {
         let group = ["exec", "-v", "--name=x", "--interval=1s", "--partitions=4", option, url];
         let worker =
             Program::start(&[&group[..], &["--moved-from", &old.url(), "--", "true"]].concat());
         worker.wait_for_error("waits for the old group to end");
+        worker
+    });
+    for [option, url] in places.iter().chain([&["--redis".to_owned(), old.url()]]) {
         let mut list = Program::start(&["inspect", "--list", "--json", option, url]);
         list.end();
         let listed = json(&list.stdout()[0]);

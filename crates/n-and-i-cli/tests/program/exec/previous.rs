@@ -254,6 +254,21 @@ fn on_postgres_a_previous_worker_finds_the_record_of_a_current_workers_move() {
     roll_back_after_an_outage_in_a_move(&TestDatabase::create().url(), PARTITIONS);
 }
 
+/// The previous release has left no record in the old place. This is why users must finish a move
+/// before they upgrade.
+#[test]
+#[ignore = "needs the previous release"]
+fn after_an_outage_in_the_previous_releases_move_a_current_worker_waits_and_logs_the_remedy() {
+    let (old_server, new_server) = (RedisServer::start(), RedisServer::start());
+    let mut group = after_an_outage_in_a_move(Previous, &old_server, &new_server.url(), PARTITIONS);
+    let mut waiting = group.spawn(Current, &["--moved-from", &old_server.url()]);
+    waiting.exec.wait_for_error("If no old worker runs, remove `moved_from`");
+    assert!(!waiting.is_ready() && group.latest_run(&waiting).is_none());
+    waiting.stop();
+    let worker = group.start(Current, &[]);
+    group.settle_evenly(&[&worker]);
+}
+
 /// Users keep their copies of `run_tasks.py` and `run-tasks.mjs` when they upgrade the command.
 #[test]
 #[ignore = "needs the previous release"]
