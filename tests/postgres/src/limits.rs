@@ -12,8 +12,8 @@ use super::{Database, ask, execute, pool};
 const MINUTE_MS: u64 = 60_000;
 
 fn group(prefix: &str, name: &str, millis: u64) -> Group {
-    let config = Config::new(name, Duration::from_millis(millis)).unwrap();
-    config.with_prefix(prefix).unwrap().with_partitions(4).unwrap().group().clone()
+    let config = Config::of_existing_group(prefix, name, Duration::from_millis(millis)).unwrap();
+    config.with_partitions(4).unwrap().group().clone()
 }
 
 fn incompressible(bytes: usize) -> String {

@@ -24,6 +24,8 @@ mod help_width;
 mod inspect;
 #[cfg(unix)]
 mod log;
+#[cfg(unix)]
+mod names;
 mod replay;
 mod simulate;
 #[cfg(unix)]

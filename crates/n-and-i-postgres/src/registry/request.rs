@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn group_names_are_quoted_in_sql_and_must_not_contain_nul() {
         let of = |name: &str| {
-            let config = Config::new(name, Duration::from_secs(1)).unwrap();
+            let config = Config::of_existing_group("", name, Duration::from_secs(1)).unwrap();
             let request = Request::new(WorkerId::from_u128(1), Says::Stays);
             crate::registry::limits::check(config.group())
                 .map(|()| statement(config.group(), &request))

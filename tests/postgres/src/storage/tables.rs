@@ -101,6 +101,29 @@ async fn an_unusable_table_is_refused_with_the_remedy() {
 }
 
 #[tokio::test]
+async fn a_table_with_a_stray_character_in_its_name_is_opened_but_not_created() {
+    let (_database, pool, _) = counters().await;
+    for name in [
+        "public.counters\r",
+        "counters ",
+        "public. counters",
+        "\u{feff}public.counters",
+        "coun\u{200b}ters",
+    ] {
+        let error = Counters::connect(&pool, name).await.unwrap_err().to_string();
+        assert!(error.contains(&format!("{name:?}")) && error.contains("invisible"), "{error}");
+    }
+    let tables = "SELECT string_agg(tablename, ',') FROM pg_tables WHERE schemaname = 'public'";
+    assert_eq!(ask(&pool, tables).await, "counters");
+
+    let existing = "CREATE TABLE \"counters\r\" (LIKE counters INCLUDING ALL);
+        INSERT INTO \"counters\r\" (key, version, value) VALUES (1, 0, '41')";
+    execute(&pool, existing).await;
+    let storage = Counters::connect(&pool, "public.counters\r").await.unwrap();
+    assert_eq!(storage.load(&1).await.unwrap().0, 41);
+}
+
+#[tokio::test]
 async fn a_second_table_on_another_search_path_is_logged_with_its_full_name() {
     const CREATED: &str = "PostgreSQL table was created";
     let (database, admin, _) = counters().await;

@@ -269,6 +269,32 @@ fn after_an_outage_in_the_previous_releases_move_a_current_worker_waits_and_logs
     group.settle_evenly(&[&worker]);
 }
 
+/// Upgrades a group whose name the current release refuses, by a move to the name `feeds`.
+fn upgrade_by_a_move_from(name: &str, url: &str, sharing: &str) {
+    let mut group = Group::new(url, &["--interval", MEDIUM_INTERVAL, sharing]);
+    group.rename(name);
+    let mut old = group.start(Previous, &[]);
+    group.settle_evenly(&[&old]);
+
+    group.rename("feeds");
+    let new = group.start(Current, &["--moved-from", url, "--moved-from-name", name]);
+    new.exec.wait_for_error("waits for the old group to end");
+    old.stop();
+    group.settle_evenly(&[&new]);
+}
+
+#[test]
+#[ignore = "needs the previous release"]
+fn pairs_upgrade_by_a_move_away_from_a_name_with_a_carriage_return() {
+    upgrade_by_a_move_from("feeds\r", &RedisServer::start().url(), WIDE_GAP);
+}
+
+#[test]
+#[ignore = "needs the previous release"]
+fn partitions_on_postgres_upgrade_by_a_move_away_from_a_name_with_a_carriage_return() {
+    upgrade_by_a_move_from("feeds\r", &TestDatabase::create().url(), PARTITIONS);
+}
+
 /// Users keep their copies of `run_tasks.py` and `run-tasks.mjs` when they upgrade the command.
 #[test]
 #[ignore = "needs the previous release"]

@@ -86,8 +86,8 @@ impl<'a> Worker<'a> {
 
     /// Creates the only worker of a new group, which owns all four partitions for hours.
     pub(crate) fn sole_owner(store: &'a Store, prefix: &str, group: &str) -> Self {
-        let config = Config::new(group, Duration::from_hours(1)).unwrap();
-        let mut worker = Self::in_group(config.with_prefix(prefix).unwrap(), store, "first", 4);
+        let config = Config::of_existing_group(prefix, group, Duration::from_hours(1)).unwrap();
+        let mut worker = Self::in_group(config, store, "first", 4);
         worker.request.over = 1;
         worker.ask(Says::Stays, "");
         worker

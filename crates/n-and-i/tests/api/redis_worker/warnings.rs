@@ -18,13 +18,10 @@ fn assert_warning(line: &str, message: &str, value: &str) {
 
 #[test]
 fn a_slip_in_the_settings_causes_the_same_warning_as_with_the_driver() {
-    const STRAY: &str = "name or prefix has stray characters";
     let with_interval = |interval| Config::new("feeds", interval).unwrap();
     for (config, expected) in [
         (with_interval(MINUTE), None),
         (with_interval(MINUTE + Duration::from_millis(1)), Some("interval is very long")),
-        (Config::new("feeds\n", INTERVAL).unwrap(), Some(STRAY)),
-        (config().with_prefix(" jobs").unwrap(), Some(STRAY)),
     ] {
         let mut scene = Scene::new(&config);
         scene.command();
