@@ -295,6 +295,12 @@ fn partitions_on_postgres_upgrade_by_a_move_away_from_a_name_with_a_carriage_ret
     upgrade_by_a_move_from("feeds\r", &TestDatabase::create().url(), PARTITIONS);
 }
 
+#[test]
+#[ignore = "needs the previous release"]
+fn partitions_upgrade_by_a_move_away_from_a_name_that_is_a_url_with_a_password() {
+    upgrade_by_a_move_from("redis://:hunter2@host", &RedisServer::start().url(), PARTITIONS);
+}
+
 /// Users keep their copies of `run_tasks.py` and `run-tasks.mjs` when they upgrade the command.
 #[test]
 #[ignore = "needs the previous release"]
