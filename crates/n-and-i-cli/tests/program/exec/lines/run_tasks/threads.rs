@@ -66,6 +66,40 @@ fn a_partition_is_released_only_when_the_threads_of_cancelled_calls_have_ended()
 }
 
 #[test]
+fn a_partition_is_released_only_when_a_call_in_a_process_pool_or_a_subclass_has_ended() {
+    for key in ["in_process", "in_subclass"] {
+        let mut owner = start(key, Settings { cleanup_time: 0.05, ..SETTINGS });
+        owner.program.wait_for("thread blocks");
+        assert_release_waits_for_the_thread(&mut owner, key);
+    }
+}
+
+#[test]
+fn a_cancelled_call_that_is_queued_in_a_subclass_delays_nothing_and_never_runs() {
+    let queued = key_apart("queued_in_subclass", "in_subclass");
+    let mut owner = start("in_subclass", SETTINGS);
+    owner.program.wait_for("thread blocks");
+    owner.files.write("keys", &json!(["in_subclass", queued]));
+    owner.program.wait_for("start queued");
+    owner.lose(partition(&queued));
+
+    owner.files.open_gate();
+    owner.files.write("keys", &json!([key_apart("last_in_subclass", &queued)]));
+    owner.program.wait_for("last call runs");
+    assert_eq!(count(&owner.program.stdout(), "queued call runs"), 0);
+}
+
+#[test]
+fn the_default_executor_and_plain_thread_pools_use_the_programs_own_wrapper() {
+    let command = format!("WRAPS=1 {}", python(""));
+    let owner = Owner::start(&command, &json!(["reads_context"]), SETTINGS);
+    for pool in ["default", "own"] {
+        let start = format!("{pool} pool sees");
+        assert_eq!(owner.program.wait_for(&start), format!("{start} the request"));
+    }
+}
+
+#[test]
 fn a_call_that_has_timed_out_delays_the_release_but_not_the_restart() {
     let mut owner = start("times_out", SETTINGS);
     owner.program.wait_for("thread blocks");
@@ -114,6 +148,16 @@ fn a_name_lookup_that_hangs_does_not_delay_the_release() {
         eventually("the lookups hang", || (blocked() == lookups).then_some(()));
         owner.lose(partition("looks_up"));
     }
+}
+
+#[test]
+fn a_name_lookup_that_the_program_has_replaced_does_not_delay_the_release() {
+    let lookups = if event_loop() == "asyncio" { 4 } else { 2 };
+    let mut owner = start("looks_up_ipv4", SETTINGS);
+    let blocked = || count(&owner.program.stdout(), "thread blocks");
+    eventually("the lookups hang", || (blocked() == lookups).then_some(()));
+    owner.send(&json!({"type": "lost", "partition": partition("looks_up_ipv4"), "id": 1}));
+    assert_eq!(owner.next("released")["partition"], partition("looks_up_ipv4"));
 }
 
 #[test]
