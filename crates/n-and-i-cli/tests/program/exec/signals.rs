@@ -15,7 +15,7 @@ use crate::child::Program;
 /// Longer than a program survives a forced stop, at the [`MEDIUM_INTERVAL`].
 const BEYOND_THE_LEASE: Duration = Duration::from_secs(10);
 /// Longer than the time within which a signal counts as a duplicate.
-const BETWEEN_SIGNALS: Duration = Duration::from_millis(400);
+const BETWEEN_SIGNALS: Duration = Duration::from_millis(700);
 
 /// Starts `exec` below `env` with this option, which sets how it inherits SIGHUP.
 fn start_with(option: &str, exec: &Command) -> Program {
@@ -42,7 +42,7 @@ fn sighup_is_ignored_as_under_nohup() {
     let exec = shell(&server, LONG_INTERVAL, &["--partitions=1"], DRAINS);
     let mut worker = start_with("--ignore-signal=HUP", &exec);
     worker.signal(Signal::HUP);
-    sleep(BETWEEN_SIGNALS);
+    sleep(Duration::from_millis(400));
     assert_eq!(worker.stdout(), ["started"]);
     worker.signal(Signal::TERM);
     assert_eq!(worker.end().code(), Some(3), "{:?}", worker.stderr());
