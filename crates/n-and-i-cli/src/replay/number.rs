@@ -13,6 +13,11 @@ pub(super) fn decimal_mark(cell: &str) -> Option<char> {
     }
 }
 
+/// Returns whether a cell is a number with either decimal mark.
+pub(super) fn is_number(cell: &str) -> bool {
+    ['.', ','].into_iter().any(|mark| parse_with(cell, mark).is_some())
+}
+
 /// Parses a load. An empty cell is zero, and so is `\N`, which is how databases export `NULL`.
 ///
 /// `find_mark` returns the file's decimal mark, if the file shows it. It is called only for a cell
