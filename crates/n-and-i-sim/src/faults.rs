@@ -63,7 +63,8 @@ faults! {
     Crash "crash" 0.03,
     /// A worker shuts down gracefully and is replaced later.
     Leave "leave" 0.02,
-    /// One more worker joins; it leaves again some intervals later.
+    /// One more worker joins; it leaves again some intervals later. If crashes are enabled too, it
+    /// may crash instead.
     Join "join" 0.02,
     /// The server returns errors for a while.
     Refusal "refusal" 0.02,
@@ -88,7 +89,7 @@ faults! {
     LoseGuard "lose-guard" 0.05,
     /// The server loses all its data.
     Flush "flush" 0.02,
-    /// A worker with another interval length tries to register for a while.
+    /// A worker with another interval length tries to register for a while, and may crash.
     OtherInterval "other-interval" 0.02,
     /// The server loses all its data just after refusing a worker with another interval length.
     LostAfterRefusal "lost-after-refusal" 0.02,
