@@ -1,5 +1,6 @@
 //! The contract passes stores that keep it, and names the fault of those that break it.
 
+mod both_modes;
 mod broken;
 mod example;
 mod kept;

@@ -60,6 +60,9 @@ use crate::config::Group;
 /// wrapper around Redis should forward that trait too. A store of your own that implements both
 /// must [let the two modes exclude each other](crate::LeaseStore#a-store-that-serves-both-modes).
 ///
+/// A move also passes scratch groups with random names through the `LeaseStore` of a wrapper. If
+/// the wrapper labels its metrics with a group's name or tag, each of those groups adds new series.
+///
 /// # The contract
 ///
 /// Each worker registers once per interval, and the registry counts these registrations with one
