@@ -1,9 +1,13 @@
 //! The check at startup, and the life of the connection afterwards.
 
+use std::io::{Read, Write};
+use std::net::TcpListener;
+use std::{fs, thread};
+
 use n_and_i_lease_table_tests::damage::reveals;
 use n_and_i_test_support::{RedisServer, eventually};
 
-use super::{Connector, Kind, Test};
+use super::{Adapter, Connector, Kind, Test};
 use crate::workforce::{Workforce, partitions};
 
 pub(super) const TESTS: &[Test] = &[
@@ -12,6 +16,8 @@ pub(super) const TESTS: &[Test] = &[
     ("returns an error for an unknown host", refuses_an_unknown_host),
     ("accepts a user who may access only the group's keys", accepts_a_limited_user),
     ("waits for a server that is down", waits_for_the_server),
+    ("outlasts a server that cannot save", outlasts_a_failed_save),
+    ("cuts a long error while it waits", cuts_a_long_error),
     ("closes its connection if it is cancelled", closes_when_cancelled),
     ("closes its connection with the last clone", closes_with_the_last_clone),
     ("serves a group across a restart", serves_a_group),
@@ -67,6 +73,47 @@ fn waits_for_the_server(connector: &Connector) {
 
     server.restart();
     connector.register(&connecting.wait().expect("it must connect"));
+}
+
+fn outlasts_a_failed_save(connector: &Connector) {
+    let server = RedisServer::start_with(&["--save", "3600", "1"]);
+    // The snapshot cannot replace a directory.
+    fs::create_dir(server.directory().join("dump.rdb")).unwrap();
+    server.command::<()>(&["BGSAVE"]);
+    eventually("the save fails", || server.try_command::<()>(&["PING"]).err());
+    let connecting = connector.begin(&server.url());
+    // Only fred sends a `PING`, which such a server refuses.
+    if matches!(connector.adapter, Adapter::Fred) {
+        eventually("it waits", || {
+            connector.log.events().into_iter().find(|event| {
+                event.message == "waiting for Redis" && event.fields["error"].contains("MISCONF")
+            })
+        });
+    }
+    server.command::<()>(&["CONFIG", "SET", "stop-writes-on-bgsave-error", "no"]);
+    connector.register(&connecting.wait().expect("it must connect"));
+}
+
+fn cuts_a_long_error(connector: &Connector) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("redis://{}", listener.local_addr().unwrap());
+    thread::spawn(move || {
+        let reply = format!("-LOADING {}\r\n", "x".repeat(50_000));
+        for mut client in listener.incoming().flatten() {
+            while client.read(&mut [0; 1024]).is_ok_and(|length| length > 0) {
+                _ = client.write_all(reply.as_bytes());
+            }
+        }
+    });
+    let connecting = connector.connecting(&url);
+    let _running = connector.executor.spawn(async move { drop(connecting.await) });
+    let error = eventually("it waits", || {
+        let errors = connector.log.events().into_iter();
+        errors
+            .filter_map(|event| event.fields.get("error").cloned())
+            .find(|error| error.contains("xxx"))
+    });
+    assert!(error.len() <= 4_096 && error.ends_with(" more bytes)"), "{} bytes", error.len());
 }
 
 fn closes_when_cancelled(connector: &Connector) {
