@@ -16,11 +16,24 @@ async fn a_parameter_that_contradicts_the_connection_is_refused_before_connectin
     let proxy = FaultProxy::start(database.port());
     let base = format!("postgres://postgres@127.0.0.1:{}/{}", proxy.port(), database.name());
     let cases: [(&[&str], &[&str]); 3] = [
-        (&["db", "DB", "database", "Database", "dbName", "DBNAME"], &["Stop all workers"]),
-        (&["username", "UserName", "User", "USER"], &["before the host"]),
         (
-            &["schema", "Schema", "currentSchema", "currentschema", "search_path", "SEARCH_PATH"],
-            &["with_prefix", "include the schema in the names of tables"],
+            &["db", "DB", "database", "Database", "dbName", "DBNAME", "db_name"],
+            &["Stop all workers"],
+        ),
+        (&["username", "UserName", "User", "USER", "user_name"], &["before the host"]),
+        (
+            &[
+                "schema",
+                "Schema",
+                "currentSchema",
+                "currentschema",
+                "search_path",
+                "SEARCH_PATH",
+                "searchPath",
+                "current_schema",
+                "schema_search_path",
+            ],
+            &["with_prefix", "include the schema in the names of tables", "Stop all workers"],
         ),
     ];
     for (names, remedies) in cases {
@@ -95,6 +108,7 @@ async fn harmless_parameters_connect_in_silence() {
         "schema=public",
         "currentSchema=public",
         "search_path=public",
+        "schema_search_path=public",
         "pgbouncer=true",
         "connection_limit=5",
         "pool_timeout=10",
@@ -105,7 +119,7 @@ async fn harmless_parameters_connect_in_silence() {
         "options=-csearch_path%3Dstaging",
         "database=postgres&DB=postgres&dbName=postgres",
         "username=postgres&User=postgres",
-        "db=&database=&username=&schema=&currentSchema=&search_path=",
+        "db=&database=&username=&schema=&currentSchema=&search_path=&schema_search_path=",
     ] {
         let url = format!("{}?{query}", server.url("postgres"));
         PostgresRegistry::connect_url(&url).await.expect(query);
