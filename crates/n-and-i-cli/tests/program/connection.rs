@@ -123,3 +123,13 @@ fn each_command_names_a_misplaced_password_without_showing_it() {
         assert_hides_password(&place, &[worker.stderr().concat(), inspected, drained].concat());
     }
 }
+
+#[test]
+fn a_password_without_its_colon_gets_that_remedy_and_is_not_shown() {
+    let server = RedisServer::start_with(&["--requirepass", "hunter2"]);
+    let url = server.url().replace("//", "//hunter2@");
+    let mut refused = Program::run(&mut worker(&["--redis", &url]));
+    assert_eq!(refused.end().code(), Some(1));
+    let error = refused.wait_for_error("a colon is missing");
+    assert!(!error.contains("hunter2"), "{error}");
+}

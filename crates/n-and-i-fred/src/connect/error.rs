@@ -4,6 +4,7 @@ use std::{fmt, io};
 
 use fred::error::{Error, ErrorKind};
 use fred::types::config::ServerConfig;
+use n_and_i::redis_url::startup::explain_refusal;
 use n_and_i::redis_url::transient::{is_failed_lookup, is_transient_io, is_transient_reply};
 
 use super::url::{NO_ROOTS, NO_TLS};
@@ -22,7 +23,7 @@ pub enum ConnectError {
     },
     /// Redis rejected the credentials, the database or the script, or a sentinel does not know the
     /// service name. Correct the URL or the user's permissions.
-    #[error("Redis at {address} refuses: {}", source.details())]
+    #[error("Redis at {address} refuses: {}", explain_refusal(source.details()))]
     Refused {
         /// The host and port in the URL, or the path of a socket.
         address: String,

@@ -10,6 +10,8 @@ pub(super) const TESTS: &[Test] = &[
     ("accepts all other parameters in silence", accepts_the_rest),
     ("accepts the parameters of other clients with TLS", accepts_the_rest_with_tls),
     ("refuses an unescaped or misplaced password", refuses_unescaped_passwords),
+    ("says that a colon is missing before the password", names_the_missing_colon),
+    ("needs no permission to select database 0", selects_no_database_0),
 ];
 
 fn refuses_contradictions(connector: &Connector) {
@@ -21,6 +23,10 @@ fn refuses_contradictions(connector: &Connector) {
         ("?DB=1", "Stop all workers"),
         ("/2?database=sesame", "use database 2"),
         ("/2?db=2&db=0", "/NUMBER"),
+        ("?dbindex=1", "use database 0"),
+        ("/2?dbIndex=0", "use database 2"),
+        ("?prefix=sesame", "Config::with_prefix"),
+        ("?keyPrefix=sesame", "Stop all workers"),
         ("?port=1", ":PORT"),
         ("?user=sesame", "that user"),
         ("?username=sesame", "that user"),
@@ -52,7 +58,8 @@ fn accepts_the_rest(connector: &Connector) {
     for query in [
         "family=0",
         "family=6",
-        "db=0&database=0",
+        "db=0&database=0&dbindex=0",
+        "prefix=&keyPrefix=&dbindex=",
         &format!("port={port}&username=default"),
         "abortConnect=False",
         "socket_timeout=5&connectTimeout=5000&timeout=5s",
@@ -64,7 +71,7 @@ fn accepts_the_rest(connector: &Connector) {
     ] {
         connector.works(&format!("redis://127.0.0.1:{port}?{query}"));
     }
-    let query = "db=3&user=worker&password=a%2B%2Fb&pass=a+/b";
+    let query = "db=3&dbindex=3&user=worker&password=a%2B%2Fb&pass=a+/b";
     connector.works(&format!("redis://worker:a+%2Fb@127.0.0.1:{port}/3?{query}"));
     assert!(server.command::<String>(&["INFO", "keyspace"]).contains("db3:"));
     assert_eq!(connector.log.events(), []);
@@ -98,4 +105,23 @@ fn refuses_unescaped_passwords(connector: &Connector) {
     for url in ["redis://localhost,password=sesame", "redis://sesame%40localhost"] {
         connector.fails(url, Kind::Url, "misplaced");
     }
+}
+
+fn names_the_missing_colon(connector: &Connector) {
+    let server = RedisServer::start_with(&["--requirepass", "sesame"]);
+    for rest in ["", "/3", "?protocol=resp3"] {
+        let url = format!("redis://sesame@127.0.0.1:{}{rest}", server.port());
+        connector.fails(&url, Kind::Refused, "a colon is missing");
+    }
+    let mistyped = server.url().replace("//", "//:mistyped@");
+    let Err((_, shown)) = connector.begin(&mistyped).wait() else { panic!("it must be refused") };
+    assert!(!shown.contains("colon"), "{shown}");
+}
+
+fn selects_no_database_0(connector: &Connector) {
+    let server = RedisServer::start();
+    server.command::<()>(&["ACL", "SETUSER", "worker", "on", ">sesame", "~*", "+@all", "-select"]);
+    let url = |database| format!("redis://worker:sesame@127.0.0.1:{}/{database}", server.port());
+    connector.works(&url(0));
+    connector.fails(&url(1), Kind::Refused, "select");
 }
