@@ -31,7 +31,7 @@ pub(crate) async fn retry_while_transient<T, F: Future<Output = Result<T, Connec
         let may_be_slow = error.is_timeout() && started.elapsed() < SLOW_START;
         if !may_be_slow && last_warning.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             let address = template.address();
-            let error = n_and_i::shortened(error.to_string());
+            let error = n_and_i::wire::shortened(error.to_string());
             tracing::warn!(target: TARGET, address, %error, "waiting for PostgreSQL");
             last_warning = Some(Instant::now());
         }
