@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use sqlx::PgPool;
 
 use super::procedures::until_ok;
-use super::{Counters, save, sum, through_proxy};
+use super::{Counters, counters, save, sum, through_proxy, version_of};
 use crate::{Database, ask, comes_true, execute, pool, pooler};
 
 /// Selects from the sessions of this database that are idle in a transaction.
@@ -100,6 +100,23 @@ async fn staging_changes_no_value() {
         assert_eq!(storage.load(&key).await.unwrap(), (value.clone(), version));
     });
     join_all(saves).await;
+}
+
+/// The planner cannot count the staged values, and must not mistake one write for several.
+#[tokio::test]
+async fn the_save_of_one_key_does_not_scan_a_small_table() {
+    let (_database, admin, _) = counters().await;
+    let table = "INSERT INTO counters SELECT key, 1, '0' FROM generate_series(1, 3000) AS key;
+        ANALYZE counters;
+        CREATE FUNCTION refuse_scan() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            IF pg_stat_get_xact_numscans(TG_RELID) > 0 THEN RAISE 'the table was scanned'; END IF;
+            RETURN NULL;
+        END $$;
+        CREATE TRIGGER refuse_scan AFTER UPDATE ON counters EXECUTE FUNCTION refuse_scan()";
+    execute(&admin, table).await;
+    // Use a new session, because the one that created the table may still count a scan from then.
+    let storage = Counters::connect(&admin, "counters").await.unwrap();
+    save(&storage, 7, 1, version_of(&storage, 7).await).await.unwrap();
 }
 
 #[tokio::test]
