@@ -29,7 +29,9 @@ pub(super) fn statement<'a>(values: impl Iterator<Item = &'a str>) -> String {
 /// Begins a transaction, and runs `staging` in it.
 ///
 /// If the second message does not follow, the server ends the session. Otherwise a frozen worker
-/// would occupy one of a pooler's server connections for ever.
+/// would occupy one of a pooler's server connections for ever. This limit does not cover the wait
+/// for [`roll_back`], because an error undoes the transaction's settings. A savepoint would keep
+/// them, but each save would then use up two transaction ids.
 pub(super) async fn begin(connection: &mut PgConnection, staging: &str) -> sqlx::Result<()> {
     let sql = format!("BEGIN; SET LOCAL idle_in_transaction_session_timeout = '5s'; {staging}");
     within(REPLY_TIMEOUT, "reply", fetch(connection, &sql)).await.flatten().map(drop)
