@@ -132,4 +132,6 @@ fn a_password_without_its_colon_gets_that_remedy_and_is_not_shown() {
     assert_eq!(refused.end().code(), Some(1));
     let error = refused.wait_for_error("a colon is missing");
     assert!(!error.contains("hunter2"), "{error}");
+    let (_, drained) = run("drain", &["--redis", &url, "a"]);
+    assert!(drained.contains("a colon is missing") && !drained.contains("hunter2"), "{drained}");
 }
