@@ -86,3 +86,23 @@ fn a_program_that_exits_on_its_stop_signal_in_an_outage_runs_again() {
         assert_restarts(supervisor, &directory);
     });
 }
+
+/// If the worker freezes before it has reported a renewal, the supervisor kills the program at the
+/// old deadline, although the lease is live. If the freeze misses that moment, the lease expires,
+/// and the program must restart too.
+#[test]
+#[ignore = "real fault scenario"]
+fn a_program_that_the_supervisor_has_killed_under_a_live_lease_runs_again() {
+    let server = Mode::Pairs.server();
+    let (supervisor, directory) = start(Mode::Pairs, &server);
+    let program = processes(&supervisor, 0);
+    let worker = worker(&supervisor);
+    // At first, the worker's polls coincide with its renewals. Let them drift apart.
+    let calls = server.calls("evalsha") + 4;
+    eventually("the worker renews", || (server.calls("evalsha") >= calls).then_some(()));
+    sleep(Duration::from_millis(10));
+    send(worker, Signal::STOP);
+    wait_until_gone(&program);
+    send(worker, Signal::CONT);
+    assert_restarts(supervisor, &directory);
+}
