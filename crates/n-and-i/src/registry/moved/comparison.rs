@@ -34,7 +34,7 @@ impl<R: LeaseStore, O: LeaseStore> Stores<R, O> {
     /// itself.
     ///
     /// Comparing existing data would not do, because the new server may be a copy of the old one.
-    async fn is_same_store(
+    pub(super) async fn is_same_store(
         &self,
         group: &Group,
         worker: WorkerId,
