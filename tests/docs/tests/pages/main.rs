@@ -6,6 +6,7 @@ mod alerts;
 mod exporters;
 mod fencing;
 mod jobs;
+mod key_jobs;
 mod layers;
 mod layouts;
 mod links;
