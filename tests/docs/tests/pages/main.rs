@@ -18,6 +18,7 @@ mod programs;
 mod recipes;
 mod shell;
 mod signals;
+mod singletons;
 mod smol_and_fred;
 mod sql;
 mod support;
