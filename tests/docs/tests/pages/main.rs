@@ -5,6 +5,7 @@ mod address;
 mod alerts;
 mod exporters;
 mod fencing;
+mod hand_offs;
 mod jobs;
 mod key_jobs;
 mod layers;
