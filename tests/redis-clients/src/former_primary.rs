@@ -20,8 +20,8 @@ use crate::planned_failover::set_min_replicas;
 use crate::scenario;
 use crate::workforce::INTERVAL;
 
-/// The recommended interval. Where nothing stops the former primary, it leaves seconds of slack. A
-/// worker whose request times out just as the sentinels turn reconnects without telling the others.
+/// The recommended interval. Where nothing stops the former primary, it leaves the workers seconds
+/// to notice the turn and to read the notice, even on a busy machine.
 const LONG_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) fn trials() -> Vec<Trial> {

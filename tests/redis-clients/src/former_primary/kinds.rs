@@ -59,7 +59,10 @@ pub(super) struct Launcher {
     registries: Registries,
     /// The latest registry of each kind.
     latest: HashMap<Kind, AnyRegistry>,
-    executor: Executor,
+    /// One for each worker, as if it were a process. A busy machine gives each thread only a small
+    /// share. If all workers had to do with that, their requests would time out, and reconnecting
+    /// would use up the share for good.
+    executors: Vec<Executor>,
 }
 
 /// The settings for the sentinel client of redis-rs.
@@ -84,7 +87,7 @@ impl Launcher {
             sentinels: Sentinels { urls: setup.urls(), service: setup.name() },
             registries,
             latest: HashMap::new(),
-            executor: Executor::start(Runtime::Tokio),
+            executors: Vec::new(),
         }
     }
 
@@ -95,41 +98,44 @@ impl Launcher {
 
     pub(super) fn start(&mut self, kind: Kind, mode: Mode, config: &Config) -> Worker {
         let partitions = config.clone().with_partitions(PARTITIONS).expect("a good number");
-        match (self.registry(kind), mode) {
-            (Some(registry), Mode::Pairs) => self.discover(registry, config),
-            (Some(registry), Mode::Partitions) => self.discover(registry, &partitions),
+        let executor = Executor::start(Runtime::TokioCurrentThread);
+        let worker = match (self.registry(kind, &executor), mode) {
+            (Some(registry), Mode::Pairs) => discover(registry, config, &executor),
+            (Some(registry), Mode::Partitions) => discover(registry, &partitions, &executor),
             (None, Mode::Pairs) => own_loop::with_pairs(&self.sentinels, config),
             (None, Mode::Partitions) => own_loop::with_partitions(&self.sentinels, &partitions),
-        }
-    }
-
-    fn discover<S: Sharing>(&self, registry: AnyRegistry, config: &Config<S>) -> Worker {
-        let errors = ErrorLog::default();
-        let registry = registry.with_error_log(errors.clone());
-        let mut members = Members::of(config);
-        let token = join_one(&mut members, &registry, config, &self.executor);
-        Worker { spans: Box::new(move || members.spans()), errors, _token: Some(token) }
+        };
+        self.executors.push(executor);
+        worker
     }
 
     /// Returns `None` for the kind that has no registry.
-    fn registry(&mut self, kind: Kind) -> Option<AnyRegistry> {
+    fn registry(&mut self, kind: Kind, executor: &Executor) -> Option<AnyRegistry> {
         if let (Registries::Shared, Some(registry)) = (self.registries, self.latest.get(&kind)) {
             return Some(registry.clone());
         }
         let address = format!("redis://127.0.0.1:{}", self.address.port());
-        let connect = |url| self.executor.run(RedisRegistry::connect(url)).expect("a good URL");
+        let connect = |url| executor.run(RedisRegistry::connect(url)).expect("a good URL");
         let registry = match kind {
             Kind::Connect => AnyRegistry::new(connect(self.sentinel_url.clone())),
             Kind::Factory => AnyRegistry::new(from_factory(self.sentinels.clone())),
             Kind::OwnLoop => return None,
             Kind::Address => AnyRegistry::new(connect(address)),
-            Kind::FredAtAddress => AnyRegistry::new(
-                self.executor.run(FredRegistry::connect(address)).expect("a good URL"),
-            ),
+            Kind::FredAtAddress => {
+                AnyRegistry::new(executor.run(FredRegistry::connect(address)).expect("a good URL"))
+            }
         };
         self.latest.insert(kind, registry.clone());
         Some(registry)
     }
+}
+
+fn discover<S: Sharing>(registry: AnyRegistry, config: &Config<S>, executor: &Executor) -> Worker {
+    let errors = ErrorLog::default();
+    let registry = registry.with_error_log(errors.clone());
+    let mut members = Members::of(config);
+    let token = join_one(&mut members, &registry, config, executor);
+    Worker { spans: Box::new(move || members.spans()), errors, _token: Some(token) }
 }
 
 fn from_factory(sentinels: Sentinels) -> RedisRegistry {
