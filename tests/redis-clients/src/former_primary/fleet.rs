@@ -1,6 +1,6 @@
 //! Many groups on one set of servers, with the checks that apply to all of them.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::mem::DropGuard;
 use std::thread;
 use std::time::Duration;
@@ -185,8 +185,10 @@ impl Team {
 
     fn owns_everything(&self, spans: &[Span], now: Instant) -> bool {
         let current = spans.iter().filter(|span| now < span.until);
-        let (owners, tasks): (BTreeSet<_>, Vec<_>) =
-            current.map(|span| (span.worker, span.tasks.clone())).unzip();
-        owners.len() == self.workers.len() && Tasks::are_all(&tasks)
+        // After a delay, a worker can get the same pair with a new token, and its earlier span then
+        // lasts as long as the new one. So keep only the latest span of each worker.
+        let latest: BTreeMap<_, _> = current.map(|span| (span.worker, &span.tasks)).collect();
+        let tasks: Vec<_> = latest.into_values().cloned().collect();
+        tasks.len() == self.workers.len() && Tasks::are_all(&tasks)
     }
 }
