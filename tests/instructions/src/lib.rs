@@ -22,7 +22,7 @@ pub struct Operation {
     pub run: fn(),
     /// How often `run` repeats it.
     pub repetitions: u32,
-    /// The most instructions that one repetition may take: what Rust 1.95 needs on x86-64, plus up
+    /// The most instructions that one repetition may take: what Rust 1.100 needs on x86-64, plus up
     /// to 10 %. If another compiler needs more, set it to that count plus 10 %.
     pub budget: u32,
     /// The name of an earlier operation, to which this one is compared.
