@@ -2,7 +2,8 @@
 //!
 //! After `SENTINEL FAILOVER`, the former primary accepts writes for about ten more seconds, unless
 //! that setting stops it as soon as its replicas have left. fred stays connected meanwhile, so a
-//! running worker would own the same tasks as one that starts on the new primary.
+//! running worker could own the same tasks as one that starts on the new primary. The scripts make
+//! the new primary wait for the former one, but only if the ACL allows `SET` and `PUBSUB NUMSUB`.
 //!
 //! `n-and-i-redis` compares the sentinels' epochs instead. We cannot do so, because fred does not
 //! reveal in which epoch it has chosen its primary.
@@ -23,7 +24,7 @@ end
 return ARGV[#ARGV] .. ' safe'";
 
 const UNSAFE: &str = "with sentinels, fred needs min-replicas-to-write on the primary, or a planned \
-    failover gives tasks two owners. Run two replicas with the settings in \
+    failover can give tasks two owners. Run two replicas with the settings in \
     docs/operations/redis-failover.md, or use RedisRegistry::connect of n-and-i-redis with a \
     redis+sentinel:// URL";
 
