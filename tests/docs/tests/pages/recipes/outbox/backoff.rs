@@ -2,9 +2,12 @@
 
 use std::assert_matches;
 use std::cell::RefCell;
+use std::time::Duration;
 
 use n_and_i::BoxError;
 use sqlx::AssertSqlSafe;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
 
 use super::{BACK_OFF, CUSTOMERS, Outbox, WAITING_CUSTOMERS, execute, long_lease};
 
@@ -34,6 +37,30 @@ async fn new_workers_skip_the_customers_that_failed_under_an_earlier_lease_until
     execute(&outbox.db, "UPDATE outbox SET retry_at = now() WHERE retry_at > now()").await;
     let due = outbox.waiting_customers().await;
     assert!(due.iter().copied().take_while(|&customer| customer < DEAD).eq(0..DEAD), "{due:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_job_does_not_wait_for_a_row_that_was_locked_while_it_was_sent() {
+    let (_peers, lease) = long_lease().await;
+    let outbox = Outbox::with_rows_per_customer(1).await;
+    let other = Mutex::new(outbox.db.begin().await.unwrap());
+    let deliver = async |id| {
+        let lock = sqlx::query("SELECT FROM outbox WHERE id = $1 FOR UPDATE").bind(id);
+        lock.execute(&mut **other.lock().await).await?;
+        Err("gone".into())
+    };
+    // The lock is never released, so this timeout only ends a test that would hang.
+    let result = timeout(Duration::from_mins(1), outbox.run_job(&lease, 0, &deliver)).await;
+    assert_matches!(result, Ok(Err(error)) if error.to_string() == "gone");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_cannot_store_its_backoff_still_returns_the_receivers_error() {
+    let (_peers, lease) = long_lease().await;
+    let outbox = Outbox::with_rows_per_customer(1).await;
+    execute(&outbox.db, "ALTER TABLE outbox ADD CHECK (backoff = 1)").await;
+    let result = outbox.run_job(&lease, 0, &async |_| Err("gone".into())).await;
+    assert_matches!(result, Err(error) if error.to_string() == "gone");
 }
 
 #[tokio::test]
