@@ -12,10 +12,11 @@ use futures_util::FutureExt;
 use futures_util::future::join;
 use n_and_i::{Config, Lease, MemoryRegistry};
 use n_and_i_test_support::paused::{pairs, pass};
-use n_and_i_test_support::{Process, command_for, eventually, quick_pairs};
+use n_and_i_test_support::{Log, Process, command_for, eventually, quick_pairs};
 use n_and_i_tokio::{TestRegistry, discover, shutdown_signal};
 use rustix::process::Signal;
 use tokio::time::timeout;
+use tracing::subscriber::set_default;
 
 const TENANTS: i64 = 10;
 const MINUTE: Duration = Duration::from_mins(1);
@@ -77,12 +78,17 @@ async fn copies_of_loop(is_spawned: bool) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn a_singleton_that_spawns_its_loop_and_returns_runs_many_copies() {
+    let log = Log::default();
+    let _logging = set_default(log.clone());
     assert_eq!(copies_of_loop(false).await, 1);
     assert_matches!(copies_of_loop(true).await, 3..);
+    assert_eq!(log.take_warnings(), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_spawned_loop_sees_its_lease_end_as_soon_as_the_singleton_returns() {
+async fn a_spawned_loop_that_checks_its_lease_does_no_work_and_causes_a_warning() {
+    let log = Log::default();
+    let _logging = set_default(log.clone());
     let config = Config::singleton("report", Duration::from_secs(5)).unwrap();
     let peers = TestRegistry::new().discover(config).unwrap();
     let spawned = RefCell::new(Vec::new());
@@ -92,6 +98,7 @@ async fn a_spawned_loop_sees_its_lease_end_as_soon_as_the_singleton_returns() {
     });
     assert_matches!(timeout(MINUTE, work).await, Err(_));
     assert_matches!(spawned.take().remove(0).await, Ok(false));
+    assert_eq!(log.count("work returns at once"), 1);
 }
 
 /// Runs two groups, of which only the first stops on a signal.
