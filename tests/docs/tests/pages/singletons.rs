@@ -1,4 +1,4 @@
-//! The three mistakes that the guide to singletons warns of have the effects that it describes.
+//! The mistakes that the guide to singletons warns of have the effects that it describes.
 
 use std::assert_matches;
 use std::cell::RefCell;
@@ -99,6 +99,29 @@ async fn a_spawned_loop_that_checks_its_lease_does_no_work_and_causes_a_warning(
     assert_matches!(timeout(MINUTE, work).await, Err(_));
     assert_matches!(spawned.take().remove(0).await, Ok(false));
     assert_eq!(log.count("work returns at once"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_restarts_the_singleton_but_an_error_in_the_other_group_cancels_it() {
+    let registry = TestRegistry::new();
+    let hooks = registry.discover(pairs("webhooks")).unwrap().run(async |_| {
+        pass(60.0).await;
+        Err("a webhook failed")
+    });
+    let steps = RefCell::new(Vec::new());
+    let config = Config::singleton("report", Duration::from_secs(5)).unwrap();
+    let report = registry.discover(config).unwrap().run_singleton(async |lease| {
+        if steps.borrow().is_empty() {
+            steps.borrow_mut().push("failed");
+            return Err("the report failed");
+        }
+        steps.borrow_mut().push("restarted");
+        lease.ended().await;
+        steps.borrow_mut().push("finished");
+        Ok(())
+    });
+    assert_matches!(tokio::try_join!(hooks, report), Err("a webhook failed"));
+    assert_eq!(steps.take(), ["failed", "restarted"]);
 }
 
 /// Runs two groups, of which only the first stops on a signal.
