@@ -1,4 +1,4 @@
-//! How long a hand-off takes in two cases that the manual warns of, in virtual time. Times are in
+//! How long a hand-off takes in the cases that the manual warns of, in virtual time. Times are in
 //! seconds, and the interval is 5 seconds.
 
 use std::assert_matches;
@@ -132,6 +132,42 @@ async fn a_stop_in_the_first_interval_of_a_lease_delays_the_successor_by_up_to_a
     assert_matches!(longest_hand_off(0.0, Polling::OnWakeUp).await, 4.5..5.1);
     assert_matches!(longest_hand_off(3.0, Polling::OnWakeUp).await, 1.5..2.1);
     assert_matches!(longest_hand_off(5.0, Polling::OnWakeUp).await, ..0.5);
+}
+
+/// Changes the size of a group, and replaces the worker at `index` after `delay`. Returns how long
+/// the successor then takes to get a lease.
+async fn hand_off_after_resize([before, after]: [usize; 2], index: usize, delay: f64) -> f64 {
+    let server = Server::new();
+    let start = || Worker::start(&server, Polling::OnWakeUp);
+    let mut workers: Vec<_> = (0..before).map(|_| start()).collect();
+    pass(20.3).await;
+    for worker in workers.iter().skip(after) {
+        worker.handle.shutdown();
+    }
+    workers.resize_with(before.max(after), start);
+    pass(delay).await;
+    let mut successor = start();
+    pass(0.4).await;
+    workers[index].handle.shutdown();
+    let stopped_at = Instant::now();
+    successor.next_lease().await;
+    for worker in workers.iter().chain([&successor]) {
+        worker.handle.stop();
+    }
+    stopped_at.elapsed().as_secs_f64()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_in_a_rebalance_can_delay_the_successor_by_over_three_intervals() {
+    let mut longest = 0.0_f64;
+    for sizes in [[2, 3], [3, 2]] {
+        for index in 0..2 {
+            for delay in 1..20 {
+                longest = longest.max(hand_off_after_resize(sizes, index, delay.into()).await);
+            }
+        }
+    }
+    assert_matches!(longest, 17.0..18.5);
 }
 
 #[tokio::test(start_paused = true)]
