@@ -21,9 +21,9 @@ pub(crate) fn of(head: &Parts) -> Option<SocketAddr> {
 /// Returns the address in a marker that has been parsed as a URI. The marker of a `CONNECT` has no
 /// path, and so gives [`UNKNOWN`]. Never read the authority instead, because the client chooses it.
 ///
-/// Returns `None` if the path is `/`, which means that the sender records no addresses, or runs
-/// 0.2.0. The request then keeps the sender's address. With `UNKNOWN`, code that trusts only
-/// private proxies would ignore the ingress's header during a rollout.
+/// Returns `None` if the path is `/`, which means that the sender records no addresses. The
+/// request then keeps the sender's address. With `UNKNOWN`, code that trusts only private proxies
+/// would ignore the ingress's header.
 pub(crate) fn in_marker(marker: &Uri) -> Option<SocketAddr> {
     match marker.path() {
         "/" => None,

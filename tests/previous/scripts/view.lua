@@ -1,5 +1,5 @@
 -- Every script is the body of this function, so that close.lua sees its reply.
-local function run_script()
+local function run_script(asks_sentinels) -- luacheck: ignore 212 (unused in the view)
 -- The view: stores notes, plans and commands, or reads the group. It never changes the lease table
 -- or the key's time to live, and no lease depends on what it stores.
 --
@@ -647,6 +647,11 @@ if #echo ~= 29 or string.sub(echo, 1, 13) ~= 'n-and-i:echo:' then
 end
 -- The script must not see the echo, because some arguments are optional.
 ARGV[count] = nil -- luacheck: ignore 122
-local reply = run_script()
+-- The argument before it may be the mark of a caller that notices a failover by itself: ../former-primary.lua.
+local asks_sentinels = ARGV[count - 1] == 'n-and-i:asks-sentinels'
+if asks_sentinels then
+  ARGV[count - 1] = nil -- luacheck: ignore 122
+end
+local reply = run_script(asks_sentinels)
 -- An error needs no echo, because it grants nothing.
 return type(reply) == 'string' and echo .. ' ' .. reply or reply

@@ -17,19 +17,19 @@ pub(crate) use self::registry::Previous;
 const SCRIPTS: [(&str, &str); 4] = [
     (
         include_str!("../../../previous/scripts/register.lua"),
-        "d44ba4038248c5b8ae5690da65d9db8bbd0559d6",
+        "b9c6f47eded417fbb3ec2f5647a5adef2772c6dd",
     ),
     (
         include_str!("../../../previous/scripts/hand-off.lua"),
-        "dbf87c77bda21e2129967ec6ba51d55a9581fbf2",
+        "6ff0900667db72c40e0c6644922171f51abaa4ea",
     ),
     (
         include_str!("../../../previous/scripts/lease.lua"),
-        "aeffba9d43fb0bc7fa53d0e75d9b4517d6961db0",
+        "c505bdf3dbf39d6f61b23137bcc7a4396da7508a",
     ),
     (
         include_str!("../../../previous/scripts/view.lua"),
-        "f46350eeeafbe6f873410a081f839b3dfa909838",
+        "64b64056717399fb9e04d6a46e5950615cc3d1f7",
     ),
 ];
 

@@ -145,8 +145,6 @@ fn on_postgres_a_previous_worker_joins_a_group_that_balances_by_load() {
     balance_drain_and_crash(&TestDatabase::create().url(), [Current, Previous]);
 }
 
-/// The previous release leaves no record of a move in the old place, so the current worker must
-/// find its guard.
 fn join_a_move(url: &str, sharing: &str) {
     let old_server = RedisServer::start();
     let mut group = Group::new(&old_server.url(), &["--interval", MEDIUM_INTERVAL, sharing]);
@@ -214,91 +212,48 @@ fn partitions_roll_out_and_back_in_the_middle_of_a_move_to_postgres() {
     roll_out_and_back_in_a_move(&TestDatabase::create().url(), PARTITIONS);
 }
 
-/// Lets a worker of this release take over in a move. Then stops it, and makes the old server
-/// forget the group, as after a long outage. Only the move's records remain to be found.
-fn after_an_outage_in_a_move(
-    release: Release,
-    old_server: &RedisServer,
-    url: &str,
-    sharing: &str,
-) -> Group {
+/// Lets a worker of the first release take over in a move. Then stops it, and makes the old server
+/// forget the group, as after a long outage. A worker of the second release must find the move's
+/// records.
+fn resume_a_move_after_an_outage([first, second]: [Release; 2], url: &str, sharing: &str) {
+    let old_server = RedisServer::start();
     let mut group = Group::new(&old_server.url(), &["--interval", MEDIUM_INTERVAL, sharing]);
     let mut old = group.start(Previous, &[]);
     group.settle_evenly(&[&old]);
 
     group.move_to(url);
-    let mut worker = group.start(release, &["--moved-from", &old_server.url()]);
+    let mut worker = group.start(first, &["--moved-from", &old_server.url()]);
     old.stop();
     group.settle_evenly(&[&worker]);
     worker.stop();
     assert_eq!(old_server.command::<u32>(&["DEL", "{x}:guard"]), 1);
-    group
-}
 
-fn roll_back_after_an_outage_in_a_move(url: &str, sharing: &str) {
-    let old_server = RedisServer::start();
-    let mut group = after_an_outage_in_a_move(Current, &old_server, url, sharing);
-    let worker = group.start(Previous, &["--moved-from", &old_server.url()]);
+    let worker = group.start(second, &["--moved-from", &old_server.url()]);
     group.settle_evenly(&[&worker]);
 }
 
 #[test]
 #[ignore = "needs the previous release"]
 fn with_pairs_a_previous_worker_finds_the_record_of_a_current_workers_move() {
-    roll_back_after_an_outage_in_a_move(&RedisServer::start().url(), WIDE_GAP);
+    resume_a_move_after_an_outage([Current, Previous], &RedisServer::start().url(), WIDE_GAP);
 }
 
 #[test]
 #[ignore = "needs the previous release"]
 fn on_postgres_a_previous_worker_finds_the_record_of_a_current_workers_move() {
-    roll_back_after_an_outage_in_a_move(&TestDatabase::create().url(), PARTITIONS);
-}
-
-/// The previous release has left no record in the old place. This is why users must finish a move
-/// before they upgrade.
-#[test]
-#[ignore = "needs the previous release"]
-fn after_an_outage_in_the_previous_releases_move_a_current_worker_waits_and_logs_the_remedy() {
-    let (old_server, new_server) = (RedisServer::start(), RedisServer::start());
-    let mut group = after_an_outage_in_a_move(Previous, &old_server, &new_server.url(), PARTITIONS);
-    let mut waiting = group.spawn(Current, &["--moved-from", &old_server.url()]);
-    waiting.exec.wait_for_error("If no old worker runs, remove `moved_from`");
-    assert!(!waiting.is_ready() && group.latest_run(&waiting).is_none());
-    waiting.stop();
-    let worker = group.start(Current, &[]);
-    group.settle_evenly(&[&worker]);
-}
-
-/// Upgrades a group whose name the current release refuses, by a move to the name `feeds`.
-fn upgrade_by_a_move_from(name: &str, url: &str, sharing: &str) {
-    let mut group = Group::new(url, &["--interval", MEDIUM_INTERVAL, sharing]);
-    group.rename(name);
-    let mut old = group.start(Previous, &[]);
-    group.settle_evenly(&[&old]);
-
-    group.rename("feeds");
-    let new = group.start(Current, &["--moved-from", url, "--moved-from-name", name]);
-    new.exec.wait_for_error("waits for the old group to end");
-    old.stop();
-    group.settle_evenly(&[&new]);
+    resume_a_move_after_an_outage([Current, Previous], &TestDatabase::create().url(), PARTITIONS);
 }
 
 #[test]
 #[ignore = "needs the previous release"]
-fn pairs_upgrade_by_a_move_away_from_a_name_with_a_carriage_return() {
-    upgrade_by_a_move_from("feeds\r", &RedisServer::start().url(), WIDE_GAP);
+fn with_pairs_a_current_worker_finds_the_record_of_a_previous_workers_move() {
+    resume_a_move_after_an_outage([Previous, Current], &RedisServer::start().url(), WIDE_GAP);
 }
 
 #[test]
 #[ignore = "needs the previous release"]
-fn partitions_on_postgres_upgrade_by_a_move_away_from_a_name_with_a_carriage_return() {
-    upgrade_by_a_move_from("feeds\r", &TestDatabase::create().url(), PARTITIONS);
-}
-
-#[test]
-#[ignore = "needs the previous release"]
-fn partitions_upgrade_by_a_move_away_from_a_name_that_is_a_url_with_a_password() {
-    upgrade_by_a_move_from("redis://:hunter2@host", &RedisServer::start().url(), PARTITIONS);
+fn on_postgres_a_current_worker_finds_the_record_of_a_previous_workers_move() {
+    resume_a_move_after_an_outage([Previous, Current], &TestDatabase::create().url(), PARTITIONS);
 }
 
 /// Users keep their copies of `run_tasks.py` and `run-tasks.mjs` when they upgrade the command.
