@@ -33,6 +33,8 @@ const REQUEST: &str = sample!("request");
 /// A forwarded request whose original URI had a scheme and an authority, as it always has in
 /// HTTP/2.
 const WITH_ORIGIN: &str = sample!("request-with-origin");
+/// A forwarded request from a replica that serves with `ConnectInfo`.
+const WITH_CLIENT: &str = sample!("request-with-client");
 const NOT_OWNER: &str = sample!("refusal-not-owner");
 const NOT_SERVED: &str = sample!("refusal-not-served");
 const OTHER_WORKER: &str = sample!("refusal-other-worker");
@@ -272,9 +274,18 @@ async fn connected_to(peer: &str, forward: ForwardLayer) -> String {
     address
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_request_of_the_last_release_gets_the_address_of_its_client() {
+    let owner = Group::new().owner("a:1").await;
+    let request = Message::parse(WITH_CLIENT).await.with(RECIPIENT, &id_of(owner.handle()).await);
+    let _clock = PacedClock::start();
+    let receiver = connected_to("10.0.0.2:7", layer(&owner)).await;
+    assert_eq!(request.send_to(&receiver).await.body, "192.0.2.1:50000");
+}
+
 /// With `0.0.0.0`, code that trusts only private proxies would ignore the ingress's header.
 #[tokio::test(start_paused = true)]
-async fn a_request_of_the_last_release_keeps_the_address_of_its_sender() {
+async fn a_request_of_the_last_release_that_names_no_client_keeps_the_address_of_its_sender() {
     let owner = Group::new().owner("a:1").await;
     let id = id_of(owner.handle()).await;
     let _clock = PacedClock::start();
@@ -289,7 +300,7 @@ async fn a_request_of_the_last_release_keeps_the_address_of_its_sender() {
 }
 
 /// The last release passes on a client's copy of any other header, so the address cannot be in one.
-/// It parses the marker as a URI, and uses only the scheme, the authority and a joined recipient.
+/// It parses the marker as a URI, whose path is the address and whose query is a joined recipient.
 #[tokio::test(start_paused = true)]
 async fn the_clients_address_needs_no_header_and_leaves_the_marker_readable_for_the_last_release() {
     let (address, mut received) = previous_owner(NOT_OWNER, 0).await;
