@@ -5,6 +5,7 @@
 
 mod keyed;
 mod shards;
+mod turn_queue;
 
 pub use keyed::{
     KeyRefused, KeyedState, MemoryStorage, Save, SaveError, StateError, Storage, StorageFault,

@@ -1,8 +1,8 @@
-//! Lets the background saves of one `Shards` take turns, in order of arrival.
+//! Lets partitions take turns at their background work, in order of arrival.
 //!
-//! If all partitions saved at once, they would queue up in the storage instead, and the final saves
-//! of a shutdown would have to wait behind them. A semaphore from `async_lock` or `futures_util`
-//! lets later callers overtake earlier ones, so a partition could stay unsaved for ever.
+//! No library's lock fits. The semaphore of `async_lock` and the mutex of `futures_util` let later
+//! callers overtake earlier ones, so a partition could wait for ever. The mutex of `async_lock`
+//! reads the real clock, and Tokio's would make the driver depend on a runtime.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -11,19 +11,9 @@ use futures_channel::oneshot;
 
 use crate::mutex::lock;
 
-/// The queues of one `Shards`.
-///
-/// Retries must take turns too, because an outage fails the saves of all partitions at once. They
-/// have a queue of their own, so that the saves that keep hanging delay no healthy partition.
+/// The partition whose turn it is, and those that wait for theirs.
 #[derive(Default)]
-pub(super) struct SaveQueues {
-    pub(super) first_attempts: SaveQueue,
-    pub(super) retries: SaveQueue,
-}
-
-/// The partitions whose background save is running or due.
-#[derive(Default)]
-pub(super) struct SaveQueue {
+pub(super) struct TurnQueue {
     /// The places, numbered in order of arrival. Each waits for its sender to be dropped, so the
     /// first place has none.
     places: Mutex<BTreeMap<u64, Option<oneshot::Sender<()>>>>,
@@ -31,11 +21,11 @@ pub(super) struct SaveQueue {
 
 /// A place in the queue. Dropping it leaves the queue.
 pub(super) struct Place<'a> {
-    queue: &'a SaveQueue,
+    queue: &'a TurnQueue,
     number: u64,
 }
 
-impl SaveQueue {
+impl TurnQueue {
     /// Joins the queue, and completes when all earlier places have been dropped. Cancel safe.
     pub(super) async fn turn(&self) -> Place<'_> {
         let (sender, is_first) = oneshot::channel();
