@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt};
-use n_and_i_test_support::Server;
 use n_and_i_test_support::paused::{join, partitions, pass};
+use n_and_i_test_support::{Log, Server};
 use n_and_i_tokio::BoxError;
 use n_and_i_tokio::state::{KeyedState, Save, SaveError, StateError, Storage, Watch};
 use tokio::time::{Instant, timeout};
 
 use super::database::{Database, Fault, LATENCY, State, add, alone, get, start};
+use crate::fixtures::events::logged;
 use crate::fixtures::spawn::spawn_boxed;
 
 /// Changes a row as another program would.
@@ -166,6 +167,63 @@ async fn the_partitions_reload_one_key_at_a_time() {
         loads = now;
     }
     assert_eq!(loads, 80);
+}
+
+#[tokio::test(start_paused = true)]
+async fn when_reloads_fall_behind_no_key_is_passed_over() {
+    const KEYS: i32 = 1_000;
+    let database = Database::default();
+    let state = start(&Server::new().link(), &database, 251);
+    pass(15.0).await;
+    let _watches = join_all((0..KEYS).map(|key| keep(&state, key))).await;
+    database.lock().load_faults.extend((0..KEYS).map(|key| (key, Fault::Slow(1.0 - LATENCY))));
+    // The first reloads are due after five minutes, and a pass takes 17.
+    pass(5.0 * 60.0).await;
+    for period in 0..5 {
+        database.lock().loads.clear();
+        pass(19.0 * 60.0).await;
+        let passed_over = (0..KEYS).filter(|&key| database.loads(key) == 0).count();
+        assert_eq!(passed_over, 0, "in period {period}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reload_that_fails_or_hangs_is_logged() {
+    for (fault, cause) in [(Fault::Reject, "rejected"), (Fault::Hang, "timed out")] {
+        let log = Log::default();
+        let _logging = tracing::subscriber::set_default(log.clone());
+        let (state, database) = alone().await;
+        let _watch = keep(&state, 1).await;
+        database.lock().load_faults.insert(1, fault);
+        pass(400.0).await;
+        let events = logged(&log, "key not loaded");
+        assert_matches!(&events[..], [event] if event.contains(cause));
+        assert!(events[0].starts_with("WARN") && events[0].contains("partition=1"), "{events:?}");
+        state.handle().stop();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_of_two_seconds_logs_once_and_postpones_the_other_reloads_by_only_a_minute() {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let (state, database) = alone().await;
+    let _watches = join_all((0..16).map(|key| keep(&state, key))).await;
+    for key in 0..16 {
+        correct(&database, key, 7);
+        database.lock().load_faults.insert(key, Fault::Reject);
+    }
+    while database.lock().loads.len() == 16 {
+        pass(LATENCY).await;
+    }
+    pass(2.0).await;
+    database.lock().load_faults.clear();
+    pass(62.0).await;
+
+    let values = join_all((0..16).map(|key| get(&state, key))).await;
+    let outdated = values.iter().filter(|value| matches!(value, Ok(0))).count();
+    assert_eq!(outdated, 4, "only one reload of each partition may have failed");
+    assert_eq!(log.count("key not loaded"), 1);
 }
 
 #[tokio::test(start_paused = true)]

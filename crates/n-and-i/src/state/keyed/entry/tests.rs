@@ -20,7 +20,7 @@ impl Key {
     fn loaded() -> Self {
         let mut key = Self { entry: KeyEntry::new(), effects: Effects::new() };
         key.entry.add_user();
-        assert_eq!(key.start_job(), Job::Load { has_hung: false });
+        assert_eq!(key.start_job(), Job::Load { is_alone: false });
         key.end_job(JobOutcome::Loaded(10, 1));
         key
     }
@@ -143,7 +143,7 @@ fn a_value_marked_outdated_during_an_edit_is_reloaded_only_after_the_edit_is_sav
     key.end_edit(Some(11), 'a');
     assert_eq!(key.start_job(), Job::Save { value: 11, previous: 10, from: 1 });
     key.end_job(JobOutcome::Saved(2));
-    assert_eq!(key.start_job(), Job::Load { has_hung: false });
+    assert_eq!(key.start_job(), Job::Load { is_alone: false });
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn an_edit_based_on_a_value_whose_save_failed_fails_even_after_a_reload() {
     key.end_job(ambiguous());
     assert_eq!(key.answers(), ["a unknown"]);
     key.end_job(JobOutcome::BackedOff);
-    assert_eq!(key.start_job(), Job::Load { has_hung: false });
+    assert_eq!(key.start_job(), Job::Load { is_alone: false });
     key.end_job(JobOutcome::Loaded(10, 1));
 
     key.end_edit(Some(12), 'b');
