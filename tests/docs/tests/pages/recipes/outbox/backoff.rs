@@ -102,3 +102,11 @@ async fn the_load_of_a_backlog_reads_only_the_index() {
     let plan: Vec<String> = explain.fetch_all(&outbox.db).await.unwrap();
     assert!(plan.concat().contains("Index Only Scan"), "{plan:#?}");
 }
+
+/// Many clients, such as psycopg, fail on `SELECT *` if a time is infinite or before the year 1.
+#[tokio::test]
+async fn the_recipes_default_is_a_time_that_any_client_can_read() {
+    let outbox = Outbox::with_rows_per_customer(1).await;
+    let check = "SELECT bool_and(retry_at BETWEEN 'epoch' AND now()) FROM outbox";
+    assert!(sqlx::query_scalar::<_, bool>(check).fetch_one(&outbox.db).await.unwrap());
+}
