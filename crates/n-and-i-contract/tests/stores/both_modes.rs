@@ -16,6 +16,7 @@ use n_and_i_tokio::Tokio;
 /// A rule of a takeover.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Rule {
+    ChangeFingerprint,
     DeleteCounters,
     StartVacant,
 }
@@ -82,7 +83,9 @@ impl PairStore for BothModes {
             }
             let registered = block_on(row.counters.register(request))?;
             row.terms = group.terms();
-            row.registrations += 1;
+            if self.keeps(Rule::ChangeFingerprint) {
+                row.registrations += 1;
+            }
             Ok(registered)
         })
     }
@@ -163,4 +166,10 @@ async fn a_store_that_allows_no_takeover_or_does_not_start_vacant_fails() {
     for rule in [Rule::DeleteCounters, Rule::StartVacant] {
         assert!(check(Some(rule)).await.is_err(), "{rule:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_whose_fingerprint_never_changes_fails() {
+    let breaches = check(Some(Rule::ChangeFingerprint)).await.unwrap_err().to_string();
+    assert!(breaches.contains("other-protocol") && breaches.contains("Occupied"), "{breaches}");
 }
