@@ -206,3 +206,26 @@ async fn in_statement_mode_only_one_transaction_is_tried_and_no_save_fails() {
     }
     assert_eq!(proxy.requests() - before, 3);
 }
+
+/// An error undoes the storage's own limit, so only that of the role remains.
+#[tokio::test]
+async fn a_roles_idle_limit_ends_the_session_of_a_worker_that_freezes_while_its_save_fails() {
+    let database = Database::new();
+    let (admin, locker) = (database.pool(1), database.pool(1));
+    let (user, pool) = database.user().await;
+    let limit = format!("ALTER ROLE {user} SET idle_in_transaction_session_timeout = '1s'");
+    execute(&admin, &format!("GRANT CREATE ON SCHEMA public TO {user}; {limit}")).await;
+    let storage = Counters::connect(&pool, "counters").await.unwrap();
+    let mut lock = locker.begin().await.unwrap();
+    sqlx::raw_sql("LOCK TABLE counters").execute(&mut *lock).await.unwrap();
+
+    let sessions = format!("FROM pg_stat_activity WHERE usename = '{user}'");
+    let is_waiting = format!("SELECT count(*) > 0 {sessions} AND wait_event_type = 'Lock'");
+    let mut saving = pin!(until_ok(async || save(&storage, 7, 1, None).await));
+    tokio::select! {
+        () = comes_true(&admin, &is_waiting) => {}
+        _ = &mut saving => panic!("the save must wait for the lock"),
+    }
+    execute(&admin, &format!("SELECT pg_cancel_backend(pid) {sessions}")).await;
+    comes_true(&admin, &format!("SELECT count(*) = 0 {sessions} AND state <> 'idle'")).await;
+}
