@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::error::Error as StdError;
 use std::fmt;
 
+use n_and_i::before_password;
 use percent_encoding::percent_decode_str;
 use sqlx::error::{DatabaseError, ErrorKind};
 use sqlx::postgres::{PgConnectOptions, PgDatabaseError};
@@ -28,15 +29,6 @@ pub fn hide_password(text: &str) -> String {
 /// Returns whether a text, which may be percent-encoded, sets a password.
 pub(crate) fn is_in(text: &str) -> bool {
     before_password(&percent_decode_str(text).decode_utf8_lossy()).is_some()
-}
-
-/// Returns the text before the `=` of `password=` or a similar parameter, or `None` if the text has
-/// no such parameter.
-fn before_password(text: &str) -> Option<&str> {
-    text.match_indices('=').map(|(index, _)| &text[..index]).find(|before| {
-        let name = before.trim_end().to_ascii_lowercase();
-        ["password", "passwd", "pass", "pwd"].iter().any(|key| name.ends_with(key))
-    })
 }
 
 /// Returns whether a misplaced password may have ended up in the host, the port or the database
