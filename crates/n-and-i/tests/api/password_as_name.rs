@@ -52,9 +52,10 @@ fn other_urls_are_valid_names_and_prefixes() {
 }
 
 #[test]
-fn a_group_can_move_away_from_such_a_name_or_prefix() {
+fn a_group_can_move_away_from_such_a_name_or_prefix_and_the_move_does_not_show_it() {
     let url = "redis://:hunter2@host";
-    a_move().with_old_name(url).unwrap().with_old_prefix(url).unwrap();
+    let moved = a_move().with_old_name(url).unwrap().with_old_prefix(url).unwrap();
+    assert!(!reveals(&format!("{moved:?}"), PASSWORD), "{moved:?}");
 }
 
 /// Without a colon, the text before the `@` is a user's name, but it may be meant as the password.
