@@ -104,6 +104,16 @@ async fn a_silent_link_is_replaced_after_four_intervals() {
 }
 
 #[tokio::test]
+async fn a_silent_attempt_that_a_group_with_a_long_interval_has_begun_is_replaced_for_another() {
+    let mut setup = Setup::connected().await;
+    setup.proxy.silence_new(true);
+    let connections = setup.proxy.connections();
+    setup.sentinels[0].restart();
+    setup.register_until(HOUR, || setup.proxy.connections() > connections).await;
+    setup.register_until(SHORT, || setup.proxy.connections() > connections + 1).await;
+}
+
+#[tokio::test]
 async fn a_sentinel_that_refuses_gets_one_attempt_in_each_interval() {
     let setup = Setup::connected().await;
     let connections = setup.proxy.connections();
@@ -236,7 +246,7 @@ async fn a_sentinel_that_is_always_too_late_keeps_its_connection_and_is_heard() 
     let url = url_of(&sentinels).replace("//", &format!("//127.0.0.1:{slow},"));
     let registry = unconnected(&format!("{url}?sentinel_password=sesame"));
 
-    // Each request advances the handshake by one round trip, so the handshake takes more than four
+    // If only requests advanced the handshake, by one round trip each, it would take more than four
     // intervals.
     for _ in 0..6 {
         register(&registry, INTERVAL).await.unwrap();
