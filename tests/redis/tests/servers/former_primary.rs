@@ -2,6 +2,9 @@
 //! virtual. `tests/redis-clients` takes whole groups through real failovers.
 
 use std::assert_matches;
+use std::fmt::Write as _;
+use std::io::Write as _;
+use std::net::TcpStream;
 use std::time::Duration;
 
 use n_and_i::partitions::{self, Says, ViewRequest};
@@ -149,6 +152,60 @@ fn the_wait_ends_once_the_former_primary_is_among_the_replicas() {
     follow(&servers.primary, new);
     await_replicas(new, 2);
     assert_all_served(new, SECOND);
+}
+
+/// Connects to the server as `redis-cli --rdb` does.
+fn begin_backup(server: &RedisServer) -> TcpStream {
+    let mut tool = TcpStream::connect(("127.0.0.1", server.port())).unwrap();
+    tool.write_all(b"SYNC\r\n").unwrap();
+    tool
+}
+
+#[test]
+fn a_backup_tool_neither_raises_the_recorded_number_nor_ends_the_wait() {
+    let servers = Watched::<1>::start();
+    let _tool = begin_backup(&servers.primary);
+    await_replicas(&servers.primary, 2);
+    assert_all_served(&servers.primary, 0);
+    let new = servers.promote();
+    let _tool = begin_backup(new);
+    await_replicas(new, 1);
+    assert_all_wait(new, SECOND);
+    follow(&servers.primary, new);
+    await_replicas(new, 2);
+    assert_all_served(new, SECOND);
+    assert_eq!(new.command::<String>(&["GET", RECORD]).split(' ').nth(1), Some("1"));
+}
+
+/// `.ci/run newest` has a failover on a real Valkey, which is the source of such lines.
+#[test]
+fn each_line_that_is_no_replica_is_subtracted_once_and_hidden_lines_still_count() {
+    let servers = Watched::<1>::start();
+    let mut connection = servers.primary.client().get_connection().unwrap();
+    let line = |port, kind| format!("ip=a,port={port},state=online,offset=0,lag=0,type={kind}");
+    for (lines, expected) in [
+        (vec![], "4"),
+        (vec![line(6380, "rdb-channel"), line(6380, "main-channel"), line(6381, "replica")], "3"),
+        (vec![line(0, "rdb-channel")], "3"),
+        (vec![line(0, "replica"), line(6380, "rdb-channel")], "2"),
+    ] {
+        let mut listed = String::from("connected_slaves:4");
+        for (number, line) in lines.iter().enumerate() {
+            write!(listed, "\r\nslave{number}:{line}").unwrap();
+        }
+        let script = format!(
+            "local real = redis
+            local redis = setmetatable({{ pcall = function(command, ...)
+              local reply = real.pcall(command, ...)
+              return command == 'INFO' and reply:gsub('connected_slaves:1%s+%S+', {listed:?}) or reply
+            end }}, {{ __index = real }})\n{}",
+            registration().script.text
+        );
+        servers.primary.command::<()>(&["DEL", RECORD]);
+        virtual_time::try_eval(&mut connection, &script, &registration(), START).unwrap();
+        let record: String = servers.primary.command(&["GET", RECORD]);
+        assert_eq!(record.split(' ').nth(1), Some(expected), "{listed}");
+    }
 }
 
 /// The lost replica may return to the next primary, and would then pass for the former one.
