@@ -6,6 +6,9 @@
 mod fleet;
 mod kinds;
 mod own_loop;
+mod previous;
+mod replica_count;
+mod turns;
 
 use std::assert_matches;
 use std::thread;
@@ -46,6 +49,8 @@ pub(crate) fn trials() -> Vec<Trial> {
             trial("moved by hand and stopped", by_hand_and_stopped),
         ]);
     }
+    trials.extend(turns::trials());
+    trials.extend(replica_count::trials());
     trials
 }
 
@@ -169,7 +174,13 @@ fn restart() {
     let mut setup = SentinelSetup::with_defaults(2);
     let fleet = Fleet::start(&setup, INTERVAL, Registries::Own, together(&Kind::ALL));
     fleet.await_records(setup.server(0));
-    setup.server(0).command::<()>(&["SAVE"]);
+    restart_without_a_wait(&mut setup, &fleet);
+}
+
+/// Restarts a primary that has two replicas.
+fn restart_without_a_wait(setup: &mut SentinelSetup, fleet: &Fleet) {
+    // The server refuses this while it is still finishing a snapshot for a backup.
+    eventually("the server saves", || setup.server(0).try_command::<()>(&["SAVE"]).ok());
     setup.server_mut(0).restart();
     setup.wait_for_replicas(2);
     // Since Redis 7, the server can refuse requests until its replicas have reconnected.

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::mem::DropGuard;
+use std::sync::mpsc::Sender;
 use std::thread;
 use std::time::Duration;
 
 use n_and_i::{Config, Instant, boot_time};
-use n_and_i_test_support::{RedisServer, SentinelSetup, Span, Tasks, eventually};
+use n_and_i_test_support::{RedisServer, Sentinel, SentinelSetup, Span, Tasks, eventually};
 
 use super::kinds::{Kind, Launcher, Mode, Worker};
 use crate::row::GAP;
@@ -15,6 +16,8 @@ use crate::row::GAP;
 const WAIT: &str = "the former primary may still answer";
 /// Parts of the errors that make a worker leave its server.
 const DEPARTURES: [&str; 2] = ["the sentinels report a failover", "the sentinels name another"];
+/// The record with which a worker makes a server refuse its group.
+const NOTICE: &str = "replaced";
 
 /// The workers of one group.
 #[derive(Clone, Debug)]
@@ -86,6 +89,17 @@ impl Fleet {
         self.launcher.address.redirect(server.port());
     }
 
+    /// Leads new connections to the sentinels' one address to this sentinel.
+    pub(super) fn move_service(&self, sentinel: &Sentinel) {
+        self.launcher.service.redirect(sentinel.port());
+    }
+
+    /// Makes the workers of these kinds stall, until the result is dropped.
+    #[must_use]
+    pub(super) fn stall(&self, kinds: &[Kind]) -> Vec<Sender<()>> {
+        self.launcher.stall(kinds)
+    }
+
     /// Waits until every lease from before this call has been renewed or has ended.
     pub(super) fn await_turnover(&self) {
         thread::sleep(3 * self.interval);
@@ -118,10 +132,18 @@ impl Fleet {
 
     /// Waits until `server` has each group's record of the primary.
     pub(super) fn await_records(&self, server: &RedisServer) {
+        self.await_records_where(server, |_| true);
+    }
+
+    /// Waits until `server` refuses each group because of a worker's notice.
+    pub(super) fn await_notices(&self, server: &RedisServer) {
+        self.await_records_where(server, |record| record == NOTICE);
+    }
+
+    fn await_records_where(&self, server: &RedisServer, is_expected: fn(&str) -> bool) {
         for team in &self.teams {
-            let key = format!("{}primary", team.config.group().tag());
-            eventually("the server has the record", || {
-                server.command::<Option<String>>(&["GET", &key])
+            eventually(&format!("the server has the record of {}", team.name()), || {
+                team.record_on(server).filter(|record| is_expected(record))
             });
         }
     }
@@ -145,6 +167,19 @@ impl Fleet {
         assert!(waited.is_empty(), "these groups must not wait: {waited:#?}");
     }
 
+    /// Asserts for three intervals that no group has a notice on `server`.
+    ///
+    /// A worker's errors need not show a notice, because its own check may fail the request too.
+    #[track_caller]
+    pub(super) fn assert_no_notices_for_a_while(&self, server: &RedisServer) {
+        for _ in 0..3 {
+            thread::sleep(self.interval);
+            for team in &self.teams {
+                assert_ne!(team.record_on(server).as_deref(), Some(NOTICE), "{}", team.name());
+            }
+        }
+    }
+
     /// Asserts that nobody has waited, or has taken its server for a former primary.
     #[track_caller]
     pub(super) fn assert_no_refusal(&self, event: &str) {
@@ -163,6 +198,12 @@ fn names_with_error<'a>(teams: impl IntoIterator<Item = &'a Team>, text: &str) -
 impl Team {
     fn name(&self) -> String {
         format!("{:?}, {:?}", self.mode, self.lineup)
+    }
+
+    fn record_on(&self, server: &RedisServer) -> Option<String> {
+        let key = format!("{}primary", self.config.group().tag());
+        // A sentinel closes the clients' connections when it changes a server's role.
+        eventually("the server answers", || server.try_command(&["GET", &key]).ok())
     }
 
     fn print_history(&self) {

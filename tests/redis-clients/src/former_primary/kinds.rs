@@ -1,16 +1,20 @@
 //! The kinds of worker, which differ in how they find the primary and when they leave it.
 
 use std::collections::HashMap;
+use std::convert::identity;
+use std::sync::mpsc::{self, Sender};
 
 use n_and_i::{BoxError, Config};
 use n_and_i_fred::FredRegistry;
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{FaultProxy, Members, SentinelSetup, Sharing, Span};
 use redis::AsyncConnectionConfig;
+use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::sentinel::{SentinelClient, SentinelServerType};
 
 use super::fleet::Registries;
 use super::own_loop;
+use super::previous::PreviousScripts;
 use crate::executor::{Executor, Runtime, Token};
 use crate::registry::{AnyRegistry, ErrorLog};
 use crate::subject::PARTITIONS;
@@ -18,11 +22,15 @@ use crate::workers::join_one;
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Kind {
-    /// `RedisRegistry::connect` with sentinels, which `exec` uses too. Only this kind asks the
-    /// sentinels with each request.
+    /// `RedisRegistry::connect` with sentinels, which `exec` uses too. It asks the sentinels with each
+    /// request.
     Connect,
+    /// The same with one address for all sentinels, as with a Kubernetes Service.
+    Service,
     /// `RedisRegistry::from_factory`, with the sentinel client of redis-rs.
     Factory,
+    /// The same with the scripts of the last release.
+    Previous,
     /// `RedisWorker`, or with partitions a loop that builds each `Call`. Both use that client too.
     OwnLoop,
     /// `RedisRegistry::connect`, with a fixed address that moves to the new primary.
@@ -32,6 +40,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
+    /// All kinds but the variants `Service` and `Previous`, which only some tests need.
     pub(super) const ALL: [Self; 5] =
         [Self::Connect, Self::Factory, Self::OwnLoop, Self::Address, Self::FredAtAddress];
 }
@@ -54,6 +63,8 @@ pub(super) struct Worker {
 pub(super) struct Launcher {
     /// The fixed address.
     pub(super) address: FaultProxy,
+    /// The one address for all sentinels. At first it leads to sentinel 0.
+    pub(super) service: FaultProxy,
     sentinel_url: String,
     sentinels: Sentinels,
     registries: Registries,
@@ -62,7 +73,7 @@ pub(super) struct Launcher {
     /// One for each worker, as if it were a process. A busy machine gives each thread only a small
     /// share. If all workers had to do with that, their requests would time out, and reconnecting
     /// would use up the share for good.
-    executors: Vec<Executor>,
+    executors: Vec<(Kind, Executor)>,
 }
 
 /// The settings for the sentinel client of redis-rs.
@@ -83,6 +94,7 @@ impl Launcher {
     pub(super) fn new(setup: &SentinelSetup, registries: Registries) -> Self {
         Self {
             address: FaultProxy::start(setup.server(0).port()),
+            service: FaultProxy::start(setup.sentinel(0).port()),
             sentinel_url: setup.url(),
             sentinels: Sentinels { urls: setup.urls(), service: setup.name() },
             registries,
@@ -105,8 +117,18 @@ impl Launcher {
             (None, Mode::Pairs) => own_loop::with_pairs(&self.sentinels, config),
             (None, Mode::Partitions) => own_loop::with_partitions(&self.sentinels, &partitions),
         };
-        self.executors.push(executor);
+        self.executors.push((kind, executor));
         worker
+    }
+
+    /// Blocks the thread of each worker of these kinds, until the result is dropped.
+    pub(super) fn stall(&self, kinds: &[Kind]) -> Vec<Sender<()>> {
+        let stall = |(_, executor): &(Kind, Executor)| {
+            let (sender, receiver) = mpsc::channel();
+            executor.detach(async move { _ = receiver.recv() });
+            sender
+        };
+        self.executors.iter().filter(|(kind, _)| kinds.contains(kind)).map(stall).collect()
     }
 
     /// Returns `None` for the kind that has no registry.
@@ -118,7 +140,14 @@ impl Launcher {
         let connect = |url| executor.run(RedisRegistry::connect(url)).expect("a good URL");
         let registry = match kind {
             Kind::Connect => AnyRegistry::new(connect(self.sentinel_url.clone())),
-            Kind::Factory => AnyRegistry::new(from_factory(self.sentinels.clone())),
+            Kind::Service => {
+                let (port, name) = (self.service.port(), self.sentinels.service);
+                AnyRegistry::new(connect(format!("redis+sentinel://127.0.0.1:{port}/{name}")))
+            }
+            Kind::Factory => AnyRegistry::new(from_factory(self.sentinels.clone(), identity)),
+            Kind::Previous => {
+                AnyRegistry::new(from_factory(self.sentinels.clone(), PreviousScripts))
+            }
             Kind::OwnLoop => return None,
             Kind::Address => AnyRegistry::new(connect(address)),
             Kind::FredAtAddress => {
@@ -138,12 +167,15 @@ fn discover<S: Sharing>(registry: AnyRegistry, config: &Config<S>, executor: &Ex
     Worker { spans: Box::new(move || members.spans()), errors, _token: Some(token) }
 }
 
-fn from_factory(sentinels: Sentinels) -> RedisRegistry {
+fn from_factory<C>(sentinels: Sentinels, wrap: fn(MultiplexedConnection) -> C) -> RedisRegistry
+where
+    C: ConnectionLike + Clone + Send + Sync + 'static,
+{
     RedisRegistry::from_factory(move || {
         let mut sentinels = sentinels.client();
         async move {
             let config = AsyncConnectionConfig::new().set_response_timeout(None);
-            Ok::<_, BoxError>(sentinels.get_async_connection_with_config(&config).await?)
+            Ok::<_, BoxError>(wrap(sentinels.get_async_connection_with_config(&config).await?))
         }
     })
 }
