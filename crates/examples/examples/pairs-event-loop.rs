@@ -10,17 +10,17 @@ use n_and_i_smol::{BoxError, Config, JobOptions, discover_on, shutdown_signal};
 use smol::Executor;
 
 /// Wakes the loop from any thread. In your own loop, it might write to a pipe or post an event.
-struct LoopWaker(mpsc::Sender<()>);
+struct LoopWaker(mpsc::SyncSender<()>);
 
 impl Wake for LoopWaker {
     fn wake(self: Arc<Self>) {
-        _ = self.0.send(()); // fails only if the loop has ended
+        _ = self.0.try_send(()); // if the channel is full, the loop wakes anyway
     }
 }
 
 fn main() -> Result<(), BoxError> {
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
-    let (sender, events) = mpsc::channel();
+    let (sender, events) = mpsc::sync_channel(1);
     let waker = Waker::from(Arc::new(LoopWaker(sender)));
     let executor = Executor::new();
     let mut worker = pin!(executor.run(work(&executor)));

@@ -1,5 +1,7 @@
 //! A whole worker in the user's own event loop, in one group with a worker on Tokio.
 
+mod wake_ups;
+
 use std::assert_matches;
 use std::collections::BTreeSet;
 use std::io;
