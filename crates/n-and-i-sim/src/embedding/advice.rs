@@ -37,18 +37,21 @@ impl Interface {
 
 const CHECK_BEFORE_WRITING: &str =
     "Ask `may_finish` before each write, not after it, with a fresh reading of the clock.";
+const NAME_THE_KEYS: &str = "Unless the tasks have the ids `0..tasks`, pass their keys to \
+    `LoopTest::with_keys`. Begin a job by its key, and report it by the key's position.";
 const REPORT_WORK: &str =
     "Call `Host::write` and `Host::complete`. For rare jobs, see `with_work_timeout`.";
 
 fn for_redis_worker(problem: Problem) -> &'static [&'static str] {
     match problem {
         Problem::TwoOwners | Problem::TokenDoesNotRise => &[
-            "Start a job only with `begin_job` or `begin_pair_job`. After a freeze, `Action::Expire` \
-             is too late.",
+            "Start a job only with `begin_key_job`, `begin_job` or `begin_pair_job`. After a \
+             freeze, `Action::Expire` is too late.",
             CHECK_BEFORE_WRITING,
             "End each write by the `deadline` of its job.",
             "Keep each `JobGuard` until its job has ended.",
             "Write with `JobGuard::token`.",
+            NAME_THE_KEYS,
         ],
         Problem::NoHandOff => &[
             "At a shutdown, call `handle_leave`, and keep polling until `Action::Stopped`.",
@@ -74,6 +77,7 @@ fn for_machine(problem: Problem) -> &'static [&'static str] {
             "End each write by the job's `deadline`, not by the latest `Lease::drain_until`.",
             "Call `handle_drained` only when all jobs have ended.",
             "Write with `Job::token`, not with `Lease::stage`.",
+            NAME_THE_KEYS,
         ],
         Problem::SharedId => {
             &["Give each `Machine` a new id and a new idempotency key: from `Host::id` in a test."]

@@ -2,6 +2,7 @@
 //!
 //! `SCALE=n` multiplies the cases of the correct loops.
 
+mod keys;
 mod misuse;
 mod pairs;
 mod partitions;
