@@ -17,8 +17,8 @@ impl Placement {
 
     /// Takes each task's number as a position in `keys`.
     ///
-    /// The key is asked anew for each `n`, because a user's `Key` need not be the remainder of any
-    /// one number.
+    /// Calls the key for each `n`, because a user's `Key` need not be the remainder of any one
+    /// number.
     pub(super) fn by_key<K, Kind>(keys: Vec<K>) -> Self
     where
         K: Key<Kind> + Send + Sync + 'static,
