@@ -87,6 +87,8 @@ fn the_example_has_the_tested_waker_and_channel() {
 fn a_non_blocking_pipe_that_is_emptied_before_each_poll_does_not_block_the_loop() {
     // `Async` makes both ends non-blocking.
     let (writer, reader) = Async::<UnixStream>::pair().unwrap();
+    // Start with a full pipe, as after a burst of wake-ups.
+    while writer.get_ref().write(&[0]).is_ok() {}
     work_off_the_backlog(waker(move || _ = writer.get_ref().write(&[0])), move || {
         smol::block_on(reader.readable()).unwrap();
         let emptied = reader.get_ref().read_to_end(&mut Vec::new());
