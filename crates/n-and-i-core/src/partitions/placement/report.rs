@@ -55,6 +55,9 @@ pub struct Failing {
     /// The beginning of the latest error message. A published note includes it for only the first
     /// eight failing partitions, and it is empty for the others.
     pub error: String,
+    /// Whether `error` is that of a single task. This decides the order of a note's failures, and
+    /// is not published itself.
+    pub(crate) is_of_task: bool,
     /// Whether the failure affects only part of the partition, for example when most of its tasks
     /// are healthy. Such a failure does not cause the partition to move.
     pub is_partial: bool,
@@ -92,6 +95,7 @@ impl Failing {
             partition,
             count,
             error,
+            is_of_task: false,
             is_partial: false,
             is_running: false,
             onset: Duration::ZERO,

@@ -57,7 +57,8 @@ impl FailedWork {
 }
 
 /// Summarises the failures of one partition, or returns `None` if there are none. The count and the
-/// error are taken from the longest streak.
+/// error are taken from the longest streak. But a persistent failure of the whole partition, such as
+/// that of its loads, comes before any task's, because some tasks may have been failing for days.
 ///
 /// The partition is not moved if the result has one of these flags:
 ///
@@ -68,12 +69,16 @@ pub(super) fn summarize(
     failures: &[&FailedWork],
     task_count: Option<usize>,
 ) -> Option<Failing> {
-    let worst = failures.iter().max_by_key(|work| work.streak.count(now))?;
+    let worst = failures.iter().max_by_key(|work| {
+        let count = work.streak.count(now);
+        (work.task.is_none() && count >= Failing::PERSISTENT, count)
+    })?;
     let error = match &worst.task {
         Some(task) => &format!("task {task}: {}", worst.error),
         None => &worst.error,
     };
     let mut failing = Failing::new(worst.partition, worst.streak.count(now), error);
+    failing.is_of_task = worst.task.is_some();
 
     // Decide which failures count towards moving the partition. Failures caused by bad input do
     // not, because they would occur on any worker. Other work counts once it has failed three times

@@ -153,6 +153,9 @@ impl Author {
     ///    to move the partition.
     /// 2. A failure after which the work is running again (`is_running`).
     /// 3. A failure of only some of the partition's tasks (`is_partial`).
+    ///
+    /// The errors of single tasks come last in the note. Only the first few failures are published
+    /// with their error, and a fleet's dead devices would otherwise hide that its loads fail.
     pub(super) fn set_failures(&mut self, failures: impl IntoIterator<Item = Failing>) {
         let persistent =
             failures.into_iter().filter(|failure| failure.count >= Failing::PERSISTENT);
@@ -164,12 +167,19 @@ impl Author {
         if failing.len() > MAX_FAILING {
             // Keep the failures that are a reason to move their partition.
             failing.sort_by_key(|failure| (failure.is_partial, failure.is_running));
+            // Also keep one error that is not a task's, however many tasks fail.
+            if let Some(position) = failing.iter().position(|failure| !failure.is_of_task) {
+                failing[..=position].rotate_right(1);
+            }
             failing.truncate(MAX_FAILING);
         }
+        failing.sort_by_key(|failure| failure.is_of_task);
         // Publish at once if a different set of partitions fails, or fails in a different way. If
         // the worker follows plans, that also triggers a new plan. A failure count that has merely
         // increased can wait for the next load report.
-        let key = |failure: &Failing| (failure.partition, failure.is_partial, failure.is_running);
+        let key = |failure: &Failing| {
+            (failure.partition, failure.is_partial, failure.is_running, failure.is_of_task)
+        };
         if failing.iter().map(key).ne(self.failing.iter().map(key)) {
             self.schedule(if self.weight.is_some() { Urgency::Loud } else { Urgency::Quiet });
         }
