@@ -1,17 +1,16 @@
-//! Each device has one connection when workers come and go, or when Redis is away.
+//! With `run_each`, each device has one connection when workers come and go, or when Redis is away.
 //!
 //! `worker::disruption` in `tests/driver` checks that no other work restarts meanwhile.
 
 mod history;
+mod program;
 
-use std::path::Path;
+use std::time::Duration;
 
-use n_and_i_test_support::{Process, Processes, RedisServer, eventually};
+use n_and_i_test_support::{Process, Processes, RedisServer, command_for, eventually};
+use rustix::process::Signal;
 
-use crate::start;
-
-const DEVICES: usize = 20_000;
-const INTERVAL_SECONDS: &str = "5";
+use program::DEVICES;
 
 fn open_connections(process: &Process) -> usize {
     let lines = process.lines();
@@ -34,9 +33,10 @@ fn settle(processes: &[Process]) {
 #[test]
 #[ignore = "real fault scenario"]
 fn no_device_has_two_owners_in_an_outage_a_join_and_a_replacement() {
+    let mut command = command_for(|| program::run(Duration::from_millis(10)));
     let mut server = RedisServer::start();
-    let url = server.url();
-    let start = || start("connections", Path::new("."), &url, &[INTERVAL_SECONDS.to_owned()]);
+    command.env("REDIS_URL", server.url());
+    let mut start = || Process::start(&mut command);
     let mut group = Processes::default();
     group.present.extend([start(), start()]);
     settle(&group.present);
@@ -63,4 +63,16 @@ fn no_device_has_two_owners_in_an_outage_a_join_and_a_replacement() {
     group.stop(group.present.len());
     let outputs: Vec<_> = group.all().map(Process::lines).collect();
     history::assert_exclusive(&outputs);
+}
+
+#[test]
+#[ignore = "real fault scenario"]
+fn a_shutdown_cancels_an_unanswered_login() {
+    let mut command = command_for(|| program::run(Duration::from_hours(1)));
+    let redis = RedisServer::start();
+    let mut worker = Process::start(command.env("REDIS_URL", redis.url()));
+    eventually("a login hangs", || worker.says("a login begins").then_some(()));
+    worker.signal(Signal::TERM);
+    assert!(worker.end().success());
+    assert!(!worker.says("work dropped"));
 }

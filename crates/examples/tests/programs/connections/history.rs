@@ -1,4 +1,4 @@
-//! Checks in the output of the example that no device had two owners.
+//! Checks in the output of the program that no device had two owners.
 
 use std::collections::BTreeMap;
 

@@ -1,15 +1,10 @@
-//! Keeps a connection to each of 20,000 simulated devices, and polls it every ten seconds. A
-//! connection survives rebalances that do not move its device, and short Redis outages. If an
-//! outage outlasts the lease, the connection closes, and opens again when the partition is back.
+//! A worker on `run_each` that keeps a connection to each of 20,000 simulated devices, and polls it
+//! every ten seconds.
 //!
-//! ```sh
-//! cargo run --example connections
-//! ```
-//!
-//! An optional argument sets the interval in seconds. Times in the output are nanoseconds since
-//! boot, so the output of several processes on one host can be merged.
+//! Times in the output are nanoseconds since boot, so the output of several processes on one host
+//! can be merged.
 
-use std::{env, error::Error, time::Duration};
+use std::{convert::Infallible, env, time::Duration};
 
 use futures_util::{StreamExt, stream};
 use n_and_i::boot_time;
@@ -17,33 +12,33 @@ use n_and_i_redis::RedisRegistry;
 use n_and_i_tokio::{Config, Partition, discover, shutdown_signal};
 use tokio::time::sleep;
 
-const DEVICES: i32 = 20_000;
+pub(super) const DEVICES: usize = 20_000;
 
+/// Runs the worker until SIGTERM. Each device takes `login_time` to answer a login.
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
+pub(super) async fn run(login_time: Duration) {
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
-    let url = env::var("REDIS_URL").unwrap_or("redis://127.0.0.1".into());
-    let redis = RedisRegistry::connect(url).await?;
-    let seconds = env::args().nth(1).map_or(Ok(1), |seconds| seconds.parse())?;
-    let config = Config::new("connections", Duration::from_secs(seconds))?.with_partitions(251)?;
-    let peers = discover(redis, config)?.with_graceful_shutdown(shutdown_signal());
+    let redis = RedisRegistry::connect(env::var("REDIS_URL").unwrap()).await.unwrap();
+    let config = Config::partitioned("connections", 251).unwrap();
+    let peers = discover(redis, config).unwrap().with_graceful_shutdown(shutdown_signal());
     let work = peers.run_each(async move |partition| {
-        let devices = (0..DEVICES).filter(|&device| partition.owns(device));
+        let devices = (0..).take(DEVICES).filter(|&device| partition.owns(device));
         // Do not limit the concurrency. Each future runs for as long as the worker owns the
         // partition, so the devices beyond a limit would never be connected.
-        stream::iter(devices).for_each_concurrent(None, |device| watch(device, &partition)).await;
-        Ok(())
+        let watch = |device| watch(device, &partition, login_time);
+        stream::iter(devices).for_each_concurrent(None, watch).await;
+        Ok::<_, Infallible>(())
     });
-    work.await
+    work.await.unwrap();
 }
 
 /// Polls one device while this worker owns it.
-async fn watch(device: i32, partition: &Partition) {
+async fn watch(device: i32, partition: &Partition, login_time: Duration) {
     let mut connection = tokio::select! {
         biased;
         // A device that does not answer must not delay a hand-off or a shutdown.
         () = partition.ended() => return,
-        connection = Connection::open(device) => connection,
+        connection = Connection::open(device, login_time) => connection,
     };
     while partition.is_live() {
         connection.poll(partition.token()).await;
@@ -58,8 +53,11 @@ struct Connection {
 }
 
 impl Connection {
-    async fn open(device: i32) -> Self {
-        sleep(Duration::from_millis(10)).await;
+    async fn open(device: i32, login_time: Duration) -> Self {
+        if device == 0 {
+            eprintln!("a login begins");
+        }
+        sleep(login_time).await;
         println!("opens {device}");
         Self { device, polls: 0 }
     }

@@ -1,0 +1,153 @@
+//! The example `gateway` as real processes, with the tables of its guide.
+
+mod devices;
+mod virtual_time;
+
+use std::process::Command;
+use std::thread;
+use std::time::Duration;
+
+use n_and_i_test_support::{Port, Process, Processes, RedisServer, eventually, example};
+use rustix::process::Signal;
+
+use crate::database::Database;
+use crate::said;
+use devices::Devices;
+
+const GUIDE: &str = include_str!("../../../../docs/partitions/tasks.md");
+/// How many devices the guide inserts.
+const DEVICES: usize = 100;
+
+/// The servers of a gateway, and its workers.
+struct Deployment {
+    workers: Processes,
+    redis: RedisServer,
+    database: Database,
+}
+
+impl Deployment {
+    /// Prepares the servers for devices that listen on this port.
+    fn new(port: u16) -> Self {
+        let database = Database::shared().with_tables_of(GUIDE);
+        database.sql(&format!("UPDATE devices SET address = '127.0.0.1:{port}'"));
+        Self { workers: Processes::default(), redis: RedisServer::start(), database }
+    }
+
+    fn add_worker(&mut self) {
+        let mut command = Command::new(example("gateway"));
+        command.env("REDIS_URL", self.redis.url()).env("POSTGRES_URL", self.database.url());
+        self.workers.start(command.env("NO_COLOR", "1"));
+    }
+
+    fn await_lease_of_newest(&self) {
+        let newest = self.workers.present.last().unwrap();
+        eventually("the newest worker gets partitions", || {
+            newest.says("owned=\"partitions ").then_some(())
+        });
+    }
+
+    /// Waits until this many devices have stored a reading since the call.
+    fn await_readings(&self, devices: usize) {
+        self.database.sql("DELETE FROM readings");
+        eventually("the devices store readings", || {
+            let count = self.database.sql("SELECT count(DISTINCT device) FROM readings");
+            (count == devices.to_string()).then_some(())
+        });
+    }
+
+    /// Waits until a worker has logged a failure of this device, with this error.
+    fn await_failure(&self, id: i64, error: &str) {
+        let parts = ["task failed", &format!(" key={id} "), error];
+        eventually(error, || {
+            let mut lines = self.workers.all().flat_map(Process::lines);
+            lines.any(|line| parts.iter().all(|part| line.contains(part))).then_some(())
+        });
+    }
+}
+
+#[test]
+#[ignore = "real fault scenario"]
+fn each_device_has_one_connection_through_a_join_a_rollout_a_crash_and_a_restart_of_redis() {
+    let devices = Devices::start();
+    let mut gateway = Deployment::new(devices.port());
+    let await_all = |step: &str, logins: usize| {
+        eventually(step, || {
+            assert_eq!(devices.doubled(), [0; 0], "{step}: no device may get two connections");
+            (devices.connected() == DEVICES && devices.logins().len() >= logins).then_some(())
+        });
+        devices.logins().len()
+    };
+    gateway.add_worker();
+    let logins = await_all("the start", DEVICES);
+
+    gateway.add_worker();
+    let logins = await_all("a join", logins + DEVICES / 3);
+
+    for _ in 0..2 {
+        gateway.add_worker();
+        gateway.workers.stop(1);
+    }
+    await_all("a rollout", logins + DEVICES);
+
+    gateway.await_lease_of_newest();
+    gateway.workers.end_newest(Signal::KILL);
+    gateway.workers.await_end();
+    gateway.await_readings(DEVICES);
+    await_all("a crash", 0);
+
+    gateway.add_worker();
+    gateway.await_lease_of_newest();
+    gateway.redis.kill();
+    thread::sleep(Duration::from_secs(3));
+    gateway.redis.restart();
+    // Once a further worker has partitions, the new server is known to serve the group.
+    gateway.add_worker();
+    gateway.await_lease_of_newest();
+    gateway.await_readings(DEVICES);
+    await_all("a restart of Redis", 0);
+}
+
+#[test]
+#[ignore = "real fault scenario"]
+fn a_device_that_a_later_owner_has_claimed_gets_no_login_and_loses_its_connection() {
+    let devices = Devices::start();
+    let mut gateway = Deployment::new(devices.port());
+    let claim = |id| format!("UPDATE devices SET token = {} WHERE id = {id}", i64::MAX);
+    gateway.database.sql(&claim(5));
+    gateway.add_worker();
+    gateway.await_readings(DEVICES - 1);
+    gateway.await_failure(5, "has another token");
+
+    gateway.database.sql(&claim(10));
+    gateway.await_failure(10, "has another token");
+    eventually("its connection closes", || (devices.connected() == DEVICES - 2).then_some(()));
+    assert!(!devices.logins().contains(&5), "a refused claim must prevent the login");
+}
+
+#[test]
+#[ignore = "real fault scenario"]
+fn the_mock_of_the_guide_shows_the_connections_beside_a_dead_device_and_a_bad_row() {
+    let (port, dead_port) = (Port::claim(), Port::claim());
+    let (_, script) = GUIDE.split_once("```python\n").unwrap();
+    let (script, _) = script.split_once("```").unwrap();
+    let script = script.replace("4000", &port.number().to_string());
+    let mock = Process::start(Command::new("python3").args(["-c", &script]));
+    let mut gateway = Deployment::new(port.number());
+    let dead = format!("INSERT INTO devices VALUES (1, '127.0.0.1:{}')", dead_port.number());
+    gateway.database.sql(&dead);
+    gateway.add_worker();
+    gateway.await_readings(DEVICES);
+    gateway.await_failure(1, "refused");
+
+    gateway.database.sql("ALTER TABLE devices ALTER address DROP NOT NULL");
+    gateway.database.sql("INSERT INTO devices VALUES (2, NULL)");
+    let worker = &gateway.workers.present[0];
+    eventually("a load fails", || worker.says("loading tasks failed").then_some(()));
+    gateway.await_readings(DEVICES);
+
+    gateway.workers.stop(1);
+    eventually("the mock shows that each connection has closed", || {
+        let [opened, closed] = ["opened: LOGIN", "closed: LOGIN"].map(|word| said(&mock, word));
+        (opened.len() >= DEVICES && closed.len() == opened.len()).then_some(())
+    });
+}

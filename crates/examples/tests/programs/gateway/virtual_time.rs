@@ -1,0 +1,131 @@
+//! Which devices reconnect when the group changes, with the example's task in virtual time.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use n_and_i_test_support::paused::{join, pass};
+use n_and_i_test_support::{Link, Server};
+use n_and_i_tokio::tasks::{Task, TaskSource};
+use n_and_i_tokio::{BoxError, Config, Handle};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, DuplexStream, duplex};
+use tokio::{select, time::timeout};
+
+use stand_ins::{CLAIM, Connect, PgPool, STORE, TIMEOUT, TcpStream, query, write};
+
+// `serve`, `log_in` and `ask`, which `build.rs` copies from the example.
+include!(concat!(env!("OUT_DIR"), "/gateway-task.rs"));
+
+/// Replaces the sockets and the database of the example. Every write succeeds.
+mod stand_ins {
+    use std::future::{Ready, ready};
+
+    use super::{BoxError, DuplexStream, Duration, device, duplex};
+
+    pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
+    pub(super) const CLAIM: Statement = Statement;
+    pub(super) const STORE: Statement = Statement;
+
+    pub(super) type TcpStream = DuplexStream;
+
+    pub(super) trait Connect: Sized {
+        fn connect(address: &str) -> Ready<Result<Self, BoxError>>;
+    }
+
+    impl Connect for TcpStream {
+        fn connect(_: &str) -> Ready<Result<Self, BoxError>> {
+            let (near, far) = duplex(64);
+            tokio::spawn(device(far));
+            ready(Ok(near))
+        }
+    }
+
+    pub(super) struct PgPool;
+    pub(super) struct Statement;
+
+    impl Statement {
+        pub(super) fn bind(self, _: i64) -> Self {
+            self
+        }
+    }
+
+    pub(super) fn query(statement: Statement) -> Statement {
+        statement
+    }
+
+    pub(super) fn write(_: &PgPool, _: Statement) -> Ready<Result<(), BoxError>> {
+        ready(Ok(()))
+    }
+}
+
+const DEVICES: i64 = 300;
+
+// A test on the paused clock has one thread.
+thread_local! {
+    static CONNECTED: RefCell<BTreeSet<i64>> = const { RefCell::new(BTreeSet::new()) };
+    static LOGINS: RefCell<Vec<i64>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Serves one connection. It refuses the login of a device that has another connection.
+async fn device(socket: DuplexStream) {
+    let mut lines = BufReader::new(socket).lines();
+    let Ok(Some(login)) = lines.next_line().await else { return };
+    let id = login.strip_prefix("LOGIN ").unwrap().parse().unwrap();
+    LOGINS.with_borrow_mut(|logins| logins.push(id));
+    if !CONNECTED.with_borrow_mut(|connected| connected.insert(id)) {
+        return;
+    }
+    _ = lines.get_mut().write_all(b"OK\n").await;
+    while let Ok(Some(_)) = lines.next_line().await {
+        _ = lines.get_mut().write_all(b"42\n").await;
+    }
+    CONNECTED.with_borrow_mut(|connected| connected.remove(&id));
+}
+
+fn start_worker(registry: &Link) -> Handle {
+    let peers = join(registry.clone(), Config::partitioned("gateway", 251).unwrap());
+    let handle = peers.handle();
+    let rows = async |_| Ok::<_, Infallible>((0..DEVICES).map(|id| (id, String::new())));
+    tokio::spawn(peers.run_tasks(TaskSource::new(rows), |device| serve(&PgPool, device)));
+    handle
+}
+
+/// Waits for half a minute, and asserts that each device is then connected. Returns the device of
+/// each login since the previous call, accepted or not.
+async fn settle() -> Vec<i64> {
+    pass(30.0).await;
+    assert_eq!(CONNECTED.with_borrow(Clone::clone), (0..DEVICES).collect());
+    let mut logins = LOGINS.take();
+    logins.sort_unstable();
+    logins
+}
+
+async fn three_workers() -> Link {
+    let registry = Server::new().link();
+    for _ in 0..3 {
+        start_worker(&registry);
+    }
+    settle().await;
+    registry
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_join_reconnects_only_the_devices_that_move() {
+    let newcomer = start_worker(&three_workers().await);
+    let logins = settle().await;
+    let gained = newcomer.status().partitions;
+    assert_eq!(gained.len(), 251 / 4);
+    let has_moved = |id: &i64| gained.iter().any(|&partition| id % 251 == i64::from(partition));
+    assert_eq!(logins, Vec::from_iter((0..DEVICES).filter(has_moved)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_of_redis_reconnects_no_device_unless_it_outlasts_the_leases() {
+    let registry = three_workers().await;
+    for (seconds, logins) in [(3.0, 0), (12.0, DEVICES)] {
+        registry.cut_for(seconds).await;
+        registry.server().restart();
+        assert_eq!(settle().await, Vec::from_iter(0..logins), "after {seconds} s");
+    }
+}
