@@ -7,6 +7,10 @@ use n_and_i_lease_table_tests::world::Random;
 
 /// When the event begins.
 pub(super) const EVENT: u64 = 20_000;
+/// When the old server becomes a replica in [`Event::MoveAndFailback`].
+pub(super) const DEMOTION: u64 = EVENT + 20_000;
+/// When it becomes a primary again.
+pub(super) const FAILBACK: u64 = DEMOTION + 20_000;
 /// By when all consequences of the event and the faults must be over.
 pub(super) const SETTLED: u64 = EVENT + 150_000;
 /// When the workers stop.
@@ -55,6 +59,9 @@ pub(super) enum Event {
     Move,
     /// The same, and they are moved back 20 s later.
     UndoneMove,
+    /// A move, after which the operator makes the old server a replica. At [`FAILBACK`], an ordinary
+    /// failover promotes that server again, and the sentinels name it 3 s later.
+    MoveAndFailback,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -171,7 +178,11 @@ impl Case {
     /// Returns the server that all sentinels name in the end.
     pub(super) fn final_primary(&self) -> Server {
         match self.event {
-            Event::Nothing | Event::Routine | Event::Stray | Event::UndoneMove => Server::Old,
+            Event::Nothing
+            | Event::Routine
+            | Event::Stray
+            | Event::UndoneMove
+            | Event::MoveAndFailback => Server::Old,
             Event::Failover { .. } | Event::Move => Server::New,
         }
     }

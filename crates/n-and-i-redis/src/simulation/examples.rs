@@ -94,6 +94,13 @@ fn a_group_follows_a_move_that_is_undone() {
     check(Case::plain(Event::UndoneMove, [Worker::plain(AllSentinels), Worker::plain(Factory)]));
 }
 
+/// The old server accepts writes again before the sentinels stop naming the new one.
+#[test]
+fn a_failover_back_to_a_server_that_was_moved_away_from_refuses_nobody() {
+    let workers = [Worker::plain(AllSentinels), Worker::plain(Factory)];
+    check(Case::plain(Event::MoveAndFailback, workers));
+}
+
 /// No vote ends the watch here, because the worker has stopped before the sentinels turn back.
 #[test]
 fn a_watch_writes_only_while_the_sentinels_stay_turned() {

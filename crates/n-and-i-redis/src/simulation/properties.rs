@@ -1,7 +1,7 @@
 //! Judges the history of a case. Each exemption is a limit that the manual states.
 
 use super::case::{Case, END, EVENT, Event, Host, LAST_SENTINEL, Lookup, SENTINELS, SETTLED};
-use super::case::{LONGEST_INTERVAL, Server, Worker};
+use super::case::{FAILBACK, LONGEST_INTERVAL, Server, Worker};
 use super::sentinel::Timeline;
 use super::world::{History, Notice, Request, World};
 
@@ -28,6 +28,10 @@ pub(super) fn check(world: &World) -> Result<(), &'static str> {
         require(is_by_hand || history.notices.is_empty(), "only a move may cause a notice")?;
     }
     require(spares_the_primary_in_the_end(world, history), "notices must stop after a turn back")?;
+    if case.event == Event::MoveAndFailback {
+        let has_ended = history.notices.iter().all(|notice| notice.expires < FAILBACK);
+        require(has_ended, "a server that has been demoted must get no more notices")?;
+    }
     require(history.notices.iter().all(|notice| notice.expires < END), "every notice must end")?;
     require(history.last_connection < SETTLED, "reconnecting must end")?;
     require(history.leftover_tasks == 0, "every task must end")
@@ -47,7 +51,7 @@ fn may_disturb_the_primary(case: &Case) -> bool {
         Event::Failover { .. } => has_one_address && case.delays[LAST_SENTINEL] > 1_000,
         // If the others are silent, the first sentinel that has been moved can win a vote.
         Event::Move => has_one_address || case.faulty_sentinels() > 1,
-        Event::UndoneMove => true,
+        Event::UndoneMove | Event::MoveAndFailback => true,
     }
 }
 

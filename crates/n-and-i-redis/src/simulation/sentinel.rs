@@ -1,6 +1,6 @@
 //! Turns a case's event into what each sentinel says, and when.
 
-use super::case::{Case, EVENT, Event, LAST_SENTINEL, Server};
+use super::case::{Case, EVENT, Event, FAILBACK, LAST_SENTINEL, Server};
 
 /// What a sentinel knows of the primary.
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +39,10 @@ impl Timeline {
             Event::UndoneMove => {
                 point_at(Server::New, begin);
                 point_at(Server::Old, begin + 20_000);
+            }
+            Event::MoveAndFailback => {
+                point_at(Server::New, begin);
+                timeline.begin_to_name(Server::Old, 1, FAILBACK + 3_000, case);
             }
             Event::Failover { leader, leader_lag } if leader == number => {
                 let leading = Knowledge { is_leading: true, ..initial };

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::case::{Case, EVENT, Event, Host, SENTINELS, Server};
+use super::case::{Case, DEMOTION, EVENT, Event, FAILBACK, Host, SENTINELS, Server};
 use super::sentinel::{Knowledge, Timeline};
 
 /// The error with which a server obeys a notice.
@@ -96,6 +96,8 @@ impl World {
         let name = server.name();
         let is_replica = match (self.case.event, server) {
             (Event::Failover { .. }, Server::Old) => now >= EVENT + 10_000,
+            (Event::MoveAndFailback, Server::Old) => (DEMOTION..FAILBACK).contains(&now),
+            (Event::MoveAndFailback, Server::New) => !(EVENT..FAILBACK + 10_000).contains(&now),
             (Event::Stray, _) | (_, Server::Old) => false,
             (_, Server::New) => now < EVENT,
         };
