@@ -1,6 +1,6 @@
 //! `run_tasks`: a loader whose filter loses tasks is reported, and a correct loader is not.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use n_and_i_test_support::paused::{join, partitions, pass};
 use n_and_i_test_support::{Link, Log, Server};
 use n_and_i_tokio::tasks::{Reloader, TaskSource};
 use n_and_i_tokio::{Config, Handle, Partitions};
+use tokio::time::Instant;
 use tracing::subscriber::DefaultGuard;
 
 use super::{logged, warnings};
@@ -319,4 +320,32 @@ async fn a_wrong_filter_moves_no_partition() {
     pass(300.0).await;
     assert_eq!(group.failure_counts().len(), 1);
     assert_eq!((owned(), group.table().started.len()), (before, starts));
+}
+
+/// The tasks take different times to end, so a newcomer gains its partitions in several batches.
+#[tokio::test(start_paused = true)]
+async fn partitions_that_arrive_during_a_load_do_not_wait_for_the_test() {
+    const LOAD_SECONDS: f64 = 3.0;
+    let registry = Server::new().link();
+    let ended_at = Arc::new(Mutex::new(BTreeMap::<i32, Instant>::new()));
+    let gaps = Arc::new(Mutex::new(Vec::new()));
+    for _ in 0..2 {
+        let source = TaskSource::new(async |_| {
+            pass(LOAD_SECONDS).await;
+            Ok::<_, &str>((0..31).map(|key| (key, ())))
+        });
+        let (ended_at, gaps) = (Arc::clone(&ended_at), Arc::clone(&gaps));
+        spawn_boxed(join(registry.clone(), partitions(31)).run_tasks(source, async move |task| {
+            let key: i32 = *task.key();
+            gaps.lock().unwrap().extend(ended_at.lock().unwrap().get(&key).map(Instant::elapsed));
+            task.ended().await;
+            pass(f64::from(key % 5) / 2.0).await;
+            ended_at.lock().unwrap().insert(key, Instant::now());
+            Ok::<_, &str>(())
+        }));
+        pass(60.0).await;
+    }
+    let gaps = gaps.lock().unwrap();
+    assert_eq!(gaps.len(), 15);
+    assert!(gaps.iter().all(|gap| gap.as_secs_f64() < 2.0 * LOAD_SECONDS), "{gaps:?}");
 }
