@@ -46,13 +46,18 @@ async fn serve(db: &PgPool, device: Task<i64, String>) -> Result<(), BoxError> {
             () = device.ended() => break,
             socket = timeout(TIMEOUT, log_in(id, device.value())) => socket??,
         };
+        let mut has_answered = false;
         loop {
             let answer = select! {
                 biased;
                 () = device.ended() => break,
                 answer = timeout(TIMEOUT, ask(&mut socket, "READ")) => answer,
             };
-            let Ok(Ok(answer)) = answer else { break }; // The connection is lost, so reconnect.
+            let answer = match answer {
+                Ok(Err(_)) | Err(_) if has_answered => break, // Reconnect without a backoff.
+                answer => answer??,
+            };
+            has_answered = true;
             write(db, query(STORE).bind(id).bind(token).bind(answer.parse::<i64>()?)).await?;
             device.pause(Duration::from_secs(10)).await;
         }

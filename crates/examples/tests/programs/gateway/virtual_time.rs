@@ -1,6 +1,6 @@
 //! Which devices reconnect when the group changes, with the example's task in virtual time.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -65,6 +65,8 @@ const DEVICES: i64 = 300;
 thread_local! {
     static CONNECTED: RefCell<BTreeSet<i64>> = const { RefCell::new(BTreeSet::new()) };
     static LOGINS: RefCell<Vec<i64>> = const { RefCell::new(Vec::new()) };
+    /// How many requests a device answers after its login. It hangs up at the next one.
+    static ANSWERS: Cell<u32> = const { Cell::new(u32::MAX) };
 }
 
 /// Serves one connection. It refuses the login of a device that has another connection.
@@ -77,7 +79,10 @@ async fn device(socket: DuplexStream) {
         return;
     }
     _ = lines.get_mut().write_all(b"OK\n").await;
-    while let Ok(Some(_)) = lines.next_line().await {
+    let mut answers = 0..ANSWERS.get();
+    while let Ok(Some(_)) = lines.next_line().await
+        && answers.next().is_some()
+    {
         _ = lines.get_mut().write_all(b"42\n").await;
     }
     CONNECTED.with_borrow_mut(|connected| connected.remove(&id));
@@ -128,4 +133,23 @@ async fn a_restart_of_redis_reconnects_no_device_unless_it_outlasts_the_leases()
         registry.server().restart();
         assert_eq!(settle().await, Vec::from_iter(0..logins), "after {seconds} s");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_device_that_hangs_up_before_its_first_answer_fails_and_backs_off() {
+    ANSWERS.set(0);
+    let worker = start_worker(&Server::new().link());
+    pass(40.0).await;
+    assert_eq!(worker.status().failing.len(), 300);
+    let logins = LOGINS.take().into_iter().filter(|&id| id == 0).count();
+    assert!(logins <= 6, "{logins} logins");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_device_that_hangs_up_after_an_answer_is_reconnected_without_a_failure() {
+    ANSWERS.set(1);
+    let worker = start_worker(&Server::new().link());
+    pass(40.0).await;
+    assert_eq!(worker.status().failing, []);
+    assert_eq!(LOGINS.take().into_iter().filter(|&id| id == 0).count(), 3);
 }
