@@ -11,7 +11,7 @@ use std::time::Duration;
 #[doc(hidden)]
 pub fn notice(guard_key: &str, interval: Duration) -> Option<[String; 5]> {
     let tag = guard_key.strip_suffix("guard")?;
-    if tag.contains("}:{") {
+    if tag.matches('{').count() > 1 {
         return None;
     }
     let millis = (2 * interval).as_millis().to_string();
