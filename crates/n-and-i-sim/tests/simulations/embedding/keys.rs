@@ -39,8 +39,10 @@ fn run(
         let mut sent = None;
         let first_pair = OnceCell::new();
         move || {
-            if let Some(reply) = host.receive_reply() {
-                worker.handle_reply(host.now(), sent.take().unwrap(), reply);
+            if let Some(reply) = host.receive_reply()
+                && let Some(command) = sent.take()
+            {
+                worker.handle_reply(host.now(), command, reply);
             }
             if host.is_shutting_down() {
                 worker.handle_leave(host.now());
