@@ -76,8 +76,8 @@ local function refuse_unless_sole_primary(replication)
   end
   local record_key = sub(KEYS[1], 1, -#'guard' - 1) .. 'primary'
   local stored = try('GET', record_key)
-  -- A worker writes this word if the sentinels have turned to another server. Nobody demotes this one
-  -- then, so neither its settings nor its replicas matter. The code makes the caller reconnect.
+  -- A worker writes this word if the sentinels have turned to another server: see notice.rs. Nobody demotes
+  -- this one then, so neither its settings nor its replicas matter. The code makes the caller reconnect.
   if stored == 'replaced' then
     return { err = 'READONLY the sentinels name another primary' }
   end
@@ -108,6 +108,14 @@ local function refuse_unless_sole_primary(replication)
 
   local id = match(replication, 'master_replid:(%x+)')
   local replicas = tonumber(match(replication, 'connected_slaves:(%d+)') or '0')
+  -- That number includes each tool that reads the replication stream, such as `redis-cli --rdb`. On Valkey, it
+  -- also counts a replica twice while it synchronizes over two channels. Subtract those lines instead of
+  -- counting the others, because a server may hide all of them.
+  for line in string.gmatch(replication, '\nslave%d+:[^\n]*') do
+    if string.find(line, ',port=0,', 1, true) or string.find(line, ',type=rdb-channel', 1, true) then
+      replicas = replicas - 1
+    end
+  end
   local recorded_id, recorded_replicas, deadline = match(type(stored) == 'string' and stored or '', '^(%x+) (%d+) (%d+)$')
   local time_left = recorded_id and deadline - now or 0
   recorded_replicas = tonumber(recorded_replicas or '0')

@@ -45,9 +45,11 @@ fn backup() {
 fn two_channels() {
     let options = ["--dual-channel-replication-enabled", "yes", "--enable-debug-command", "yes"];
     let setup = SentinelSetup::with_options(2, &options);
-    // A newcomer of the last release would count both lines.
-    let lineups = [Kind::Factory, Kind::Previous]
-        .map(|kind| Lineup { running: vec![kind], newcomer: Some(Kind::Connect) });
+    let lineups = [
+        Lineup { running: vec![Kind::Factory], newcomer: Some(Kind::Connect) },
+        Lineup { running: vec![Kind::Previous], newcomer: Some(Kind::Connect) },
+        Lineup { running: vec![Kind::Factory], newcomer: Some(Kind::Previous) },
+    ];
     let mut fleet = Fleet::start(&setup, INTERVAL, Registries::Own, lineups);
     setup.server(0).command::<()>(&["EVAL", "for i = 1, 100 do redis.call('SET', i, i) end", "0"]);
     fleet.settle();

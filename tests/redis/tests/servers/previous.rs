@@ -17,15 +17,15 @@ pub(crate) use self::registry::Previous;
 const SCRIPTS: [(&str, &str); 4] = [
     (
         include_str!("../../../previous/scripts/register.lua"),
-        "b9c6f47eded417fbb3ec2f5647a5adef2772c6dd",
+        "601b18b944616713b7043d7c0be45ce6a309ef76",
     ),
     (
         include_str!("../../../previous/scripts/hand-off.lua"),
-        "6ff0900667db72c40e0c6644922171f51abaa4ea",
+        "d273480600295c858c5ecf30008d05d6c1e850e7",
     ),
     (
         include_str!("../../../previous/scripts/lease.lua"),
-        "c505bdf3dbf39d6f61b23137bcc7a4396da7508a",
+        "ce59051216cccb8f6645c74bfe63a23546827948",
     ),
     (
         include_str!("../../../previous/scripts/view.lua"),
