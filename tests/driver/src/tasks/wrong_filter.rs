@@ -30,13 +30,14 @@ const OTHER_COLUMN: Filter = |key, partition| (key + 3) % COUNT == partition;
 const OTHER_COUNT: Filter = |key, partition| key % (COUNT + 1) == partition;
 
 /// What goes wrong in a call for a single partition.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Debug)]
 enum Incident {
     Error,
     Panic,
     Hang,
-    Insert(i32),
     Delete(i32),
+    /// A replica that lacks this row answers the call.
+    Lack(i32),
 }
 
 struct Table {
@@ -129,16 +130,17 @@ async fn load(table: &Mutex<Table>, partitions: Vec<i32>) -> Result<Vec<(i32, ()
         Some(Incident::Error) => return Err("no connection"),
         Some(Incident::Panic) => std::panic::resume_unwind(Box::new("a bug")),
         Some(Incident::Hang) => std::future::pending().await,
-        Some(Incident::Insert(key)) => _ = table.lock().unwrap().keys.insert(key),
         Some(Incident::Delete(key)) => _ = table.lock().unwrap().keys.remove(&key),
-        None => {}
+        Some(Incident::Lack(_)) | None => {}
     }
     let table = table.lock().unwrap();
     let is_selected = |key: &i32| partitions.iter().any(|&asked| (table.filter)(*key, asked));
     if table.undecodable.as_ref().is_some_and(is_selected) {
         return Err("cannot be decoded");
     }
-    Ok(table.keys.iter().copied().filter(is_selected).map(|key| (key, ())).collect())
+    let is_visible = |key: &i32| incident != Some(Incident::Lack(*key));
+    let keys = table.keys.iter().copied().filter(is_selected).filter(is_visible);
+    Ok(keys.map(|key| (key, ())).collect())
 }
 
 #[tokio::test(start_paused = true)]
@@ -215,21 +217,29 @@ async fn an_undecodable_row_stops_only_the_partitions_that_a_coarse_filter_reads
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_insert_between_a_load_and_its_test_causes_no_warning() {
-    let mut group = Deployment::new(EXACT);
-    group.table().incidents.push_back(Incident::Insert(27));
-    group.add_workers(1).await;
-    assert_eq!(group.table().calls[1], [27 % COUNT]);
-    assert_eq!(warnings(&group.log), [""; 0]);
+async fn a_correct_loader_that_misses_its_test_is_quiet_and_is_not_tested_again() {
+    use Incident::{Delete, Error, Hang, Lack, Panic};
+    for filter in [EXACT, COARSE, NO_FILTER] {
+        for incident in [Error, Panic, Hang, Delete(19), Lack(19)] {
+            let mut group = Deployment::new(filter);
+            group.table().keys.remove(&20);
+            group.table().incidents.push_back(incident);
+            group.add_workers(1).await;
+            pass(30.0).await;
+            assert_eq!(group.table().calls[1], [19 % COUNT]);
+            group.table().calls.clear();
+            group.reload().await;
+            assert_eq!(group.table().calls.len(), 1, "{incident:?}");
+            assert_eq!(warnings(&group.log), [""; 0], "{incident:?}");
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_row_that_disappears_before_its_test_causes_only_one_warning() {
-    let mut group = Deployment::new(EXACT);
-    group.table().incidents.push_back(Incident::Delete(20));
+async fn a_row_that_every_call_returns_does_not_hide_a_wrong_filter() {
+    let mut group = Deployment::new(|key, partition| key == 0 || OTHER_COLUMN(key, partition));
     group.add_workers(1).await;
-    group.reload().await;
-    assert_eq!((group.log.count(WRONG), group.failure_counts()), (1, vec![]));
+    assert_eq!(group.log.count(WRONG), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -238,7 +248,7 @@ async fn an_empty_table_proves_nothing_and_ends_a_listed_failure() {
     group.table().keys.clear();
     group.add_workers(1).await;
     assert_eq!((group.log.count(WRONG), group.table().calls.len()), (0, 1));
-    // The test of this key gets an empty list, which does prove that the filter is wrong.
+    // The test of this key gets an empty list, which has no task in common with the other.
     group.table().keys.insert(5);
     group.reload().await;
     assert_eq!(group.failure_counts(), [1]);
