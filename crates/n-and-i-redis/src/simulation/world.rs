@@ -104,7 +104,7 @@ impl World {
         let mut history = self.history();
         match *command {
             ["CLIENT" | "PING", ..] => text("OK"),
-            ["INFO", _] => {
+            ["INFO", ..] => {
                 let role = if is_replica { "slave" } else { "master" };
                 text(&format!("role:{role}\nrun_id:{name}"))
             }
