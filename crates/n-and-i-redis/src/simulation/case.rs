@@ -21,7 +21,7 @@ pub(super) const INTERVALS: [Duration; 2] = [Duration::from_secs(5), LONGEST_INT
 pub(super) const LONGEST_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) const SENTINELS: usize = 3;
-/// The sentinel that strays in [`Event::Stray`], and the only one that can be [late](Case::delays).
+/// The sentinel that strays or restarts, and the only one that can be [late](Case::delays).
 pub(super) const LAST_SENTINEL: usize = SENTINELS - 1;
 
 #[derive(Clone, Debug)]
@@ -49,6 +49,9 @@ pub(super) enum Event {
     Routine,
     /// For 40 s, one sentinel names the new server, which is an unrelated primary.
     Stray,
+    /// One sentinel restarts from scratch, and from then on names the new server, which is an
+    /// unrelated primary without replicas.
+    Restart,
     /// `SENTINEL FAILOVER`. Its leader describes the old server for `leader_lag` more, and the old
     /// server becomes a replica after 10 s.
     Failover {
@@ -150,7 +153,7 @@ impl Case {
         let random = &mut Random(seed);
         let leader = random.index(LAST_SENTINEL);
         let failover = Event::Failover { leader, leader_lag: random.below(8_000) };
-        let harmless = random.pick(&[Event::Nothing, Event::Routine, Event::Stray]);
+        let harmless = random.pick(&[Event::Nothing, Event::Routine, Event::Stray, Event::Restart]);
         let event = random.pick(&[harmless, failover, Event::Move, Event::UndoneMove]);
         let event = random.pick(&[event, event, event, harmless, failover, Event::Move]);
 
@@ -163,7 +166,7 @@ impl Case {
         if random.one_in(3) {
             delays[LAST_SENTINEL] += 7_000;
         }
-        Self {
+        let case = Self {
             event,
             epoch: random.below(2),
             delays,
@@ -172,7 +175,18 @@ impl Case {
             round_trips: Host::ALL.map(|_| 1 + random.below(20)),
             faults: generate_faults(random),
             workers: generate_workers(random),
-        }
+        };
+        if event == Event::Restart { case.with_downtime() } else { case }
+    }
+
+    /// Adds the downtime of [`Event::Restart`], and keeps the other sentinels healthy.
+    pub(super) fn with_downtime(mut self) -> Self {
+        let start = EVENT + self.delays[LAST_SENTINEL];
+        let time = start - 100..start + self.gaps[LAST_SENTINEL];
+        let host = Host::Sentinel(LAST_SENTINEL);
+        self.faults.retain(|fault| matches!(fault.host, Host::Server(_)));
+        self.faults.push(Fault { host, condition: Condition::Down, time });
+        self
     }
 
     /// Returns the server that all sentinels name in the end.
@@ -181,6 +195,7 @@ impl Case {
             Event::Nothing
             | Event::Routine
             | Event::Stray
+            | Event::Restart
             | Event::UndoneMove
             | Event::MoveAndFailback => Server::Old,
             Event::Failover { .. } | Event::Move => Server::New,
@@ -248,7 +263,8 @@ fn generate_workers(random: &mut Random) -> Vec<Worker> {
         let lookup = if !is_first && random.one_in(2) {
             Lookup::Factory
         } else if has_one_address && (is_first || !random.one_in(3)) {
-            Lookup::OneAddress((0..7).map(|_| random.index(SENTINELS)).collect())
+            // Nothing helps a worker whose connections all lead to a stray sentinel.
+            Lookup::OneAddress((0..6).map(|_| random.index(SENTINELS)).chain([0]).collect())
         } else {
             Lookup::AllSentinels
         };

@@ -89,6 +89,14 @@ fn tasks_do_not_pile_up_while_a_stray_sentinel_is_behind_the_one_address() {
     check(Case::plain(Event::Stray, workers));
 }
 
+/// The first worker's link reconnects to that sentinel, and the newcomer asks it first.
+#[test]
+fn behind_one_address_workers_avoid_a_sentinel_that_has_restarted_from_scratch() {
+    let running = Worker::plain(OneAddress(vec![0, 2, 2, 2, 2]));
+    let newcomer = Worker { start: EVENT + 5_000, ..Worker::plain(OneAddress(vec![2, 2, 1])) };
+    check(Case::plain(Event::Restart, [running, newcomer]).with_downtime());
+}
+
 #[test]
 fn a_group_follows_a_move_that_is_undone() {
     check(Case::plain(Event::UndoneMove, [Worker::plain(AllSentinels), Worker::plain(Factory)]));

@@ -46,7 +46,7 @@ fn may_disturb_the_primary(case: &Case) -> bool {
     // One address counts as one sentinel, so a single stray or late sentinel behind it is a majority.
     let has_one_address = case.workers.iter().any(Worker::has_one_address);
     match case.event {
-        Event::Nothing | Event::Routine => false,
+        Event::Nothing | Event::Routine | Event::Restart => false,
         Event::Stray => has_one_address,
         Event::Failover { .. } => has_one_address && case.delays[LAST_SENTINEL] > 1_000,
         // If the others are silent, the first sentinel that has been moved can win a vote.

@@ -34,7 +34,8 @@ impl Timeline {
                 point_at(Server::New, begin);
                 point_at(Server::Old, EVENT + 40_000);
             }
-            Event::Nothing | Event::Stray => {}
+            Event::Restart if number == LAST_SENTINEL => point_at(Server::New, begin),
+            Event::Nothing | Event::Stray | Event::Restart => {}
             Event::Move => point_at(Server::New, begin),
             Event::UndoneMove => {
                 point_at(Server::New, begin);

@@ -85,7 +85,7 @@ impl World {
     pub(super) fn answer(&self, host: Host, command: &[&str]) -> String {
         match host {
             Host::Sentinel(number) => {
-                sentinel_reply(self.sentinels[number].at(self.now()), command)
+                sentinel_reply(self.case.event, self.sentinels[number].at(self.now()), command)
             }
             Host::Server(server) => self.server_reply(server, command),
         }
@@ -98,7 +98,7 @@ impl World {
             (Event::Failover { .. }, Server::Old) => now >= EVENT + 10_000,
             (Event::MoveAndFailback, Server::Old) => (DEMOTION..FAILBACK).contains(&now),
             (Event::MoveAndFailback, Server::New) => !(EVENT..FAILBACK + 10_000).contains(&now),
-            (Event::Stray, _) | (_, Server::Old) => false,
+            (Event::Stray | Event::Restart, _) | (_, Server::Old) => false,
             (_, Server::New) => now < EVENT,
         };
         let mut history = self.history();
@@ -152,7 +152,7 @@ impl World {
     }
 }
 
-fn sentinel_reply(knowledge: Option<Knowledge>, command: &[&str]) -> String {
+fn sentinel_reply(event: Event, knowledge: Option<Knowledge>, command: &[&str]) -> String {
     let Some(Knowledge { epoch, named, has_contact, is_leading }) = knowledge else {
         return "-ERR No such master with that name\r\n".into();
     };
@@ -161,6 +161,9 @@ fn sentinel_reply(knowledge: Option<Knowledge>, command: &[&str]) -> String {
         ["SENTINEL", "MASTER", _] => {
             let described = if is_leading { Server::Old.name() } else { named.name() };
             let epoch = epoch.to_string();
+            // After a failover, a sentinel counts the old server as a replica. After a move, it does not.
+            let knows_replica =
+                matches!(event, Event::Failover { .. }) || (has_contact && named == Server::Old);
             let fields = [
                 ["ip", described],
                 ["port", "1"],
@@ -168,6 +171,7 @@ fn sentinel_reply(knowledge: Option<Knowledge>, command: &[&str]) -> String {
                 ["flags", if is_leading { "master,failover_in_progress" } else { "master" }],
                 ["role-reported", "master"],
                 ["config-epoch", &epoch],
+                ["num-slaves", if knows_replica { "1" } else { "0" }],
             ];
             list(fields.as_flattened())
         }
