@@ -14,7 +14,7 @@ use n_and_i_redis::RedisRegistry;
 use n_and_i_tokio::tasks::{Task, TaskSource};
 use n_and_i_tokio::{BoxError, Config, discover, shutdown_signal};
 use sqlx::{PgPool, Postgres, postgres::PgArguments, query, query::Query, query_as};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::{net::TcpStream, select, time::timeout};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -76,8 +76,8 @@ async fn log_in(id: i64, address: &str) -> Result<BufReader<TcpStream>, BoxError
 async fn ask(socket: &mut BufReader<TcpStream>, request: &str) -> Result<String, BoxError> {
     socket.write_all(format!("{request}\n").as_bytes()).await?;
     let mut line = String::new();
-    socket.read_line(&mut line).await?;
-    Ok(line.strip_suffix('\n').ok_or("the device hung up")?.to_owned())
+    socket.take(1024).read_line(&mut line).await?;
+    Ok(line.strip_suffix('\n').ok_or("the device hung up, or sent over 1 KiB")?.to_owned())
 }
 
 /// Runs a statement that is fenced by the token, and fails if it matches no row.

@@ -9,7 +9,7 @@ use n_and_i_test_support::paused::{join, pass};
 use n_and_i_test_support::{Link, Server};
 use n_and_i_tokio::tasks::{Task, TaskSource};
 use n_and_i_tokio::{BoxError, Config, Handle};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, DuplexStream, duplex};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream, duplex};
 use tokio::{select, time::timeout};
 
 use stand_ins::{CLAIM, Connect, PgPool, STORE, TIMEOUT, TcpStream, query, write};
