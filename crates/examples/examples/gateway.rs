@@ -19,9 +19,10 @@ use tokio::{net::TcpStream, select, time::timeout};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const LOAD: &str = "SELECT id, address FROM devices";
-const CLAIM: &str = "UPDATE devices SET token = $2 WHERE id = $1 AND token <= $2";
+const CLAIM: &str = "INSERT INTO claims (device, token) VALUES ($1, $2)
+    ON CONFLICT (device) DO UPDATE SET token = $2 WHERE claims.token <= $2";
 const STORE: &str = "INSERT INTO readings (device, value)
-    SELECT id, $3 FROM devices WHERE id = $1 AND token = $2 FOR SHARE";
+    SELECT device, $3 FROM claims WHERE device = $1 AND token = $2 FOR NO KEY UPDATE";
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
@@ -83,5 +84,5 @@ async fn ask(socket: &mut BufReader<TcpStream>, request: &str) -> Result<String,
 /// Runs a statement that is fenced by the token, and fails if it matches no row.
 async fn write(db: &PgPool, statement: Query<'_, Postgres, PgArguments>) -> Result<(), BoxError> {
     let rows = timeout(TIMEOUT, statement.execute(db)).await??.rows_affected();
-    if rows > 0 { Ok(()) } else { Err("the device is deleted, or has another token".into()) }
+    if rows > 0 { Ok(()) } else { Err("the device has another token".into()) }
 }

@@ -112,16 +112,25 @@ fn each_device_has_one_connection_through_a_join_a_rollout_a_crash_and_a_restart
 fn a_device_that_a_later_owner_has_claimed_gets_no_login_and_loses_its_connection() {
     let devices = Devices::start();
     let mut gateway = Deployment::new(devices.port());
-    let claim = |id| format!("UPDATE devices SET token = {} WHERE id = {id}", i64::MAX);
-    gateway.database.sql(&claim(5));
+    gateway.database.sql(&format!("INSERT INTO claims VALUES (5, {})", i64::MAX));
     gateway.add_worker();
     gateway.await_readings(DEVICES - 1);
     gateway.await_failure(5, "has another token");
 
-    gateway.database.sql(&claim(10));
+    gateway.database.sql(&format!("UPDATE claims SET token = {} WHERE device = 10", i64::MAX));
     gateway.await_failure(10, "has another token");
     eventually("its connection closes", || (devices.connected() == DEVICES - 2).then_some(()));
     assert!(!devices.logins().contains(&5), "a refused claim must prevent the login");
+}
+
+#[test]
+#[ignore = "real fault scenario"]
+fn devices_connect_and_store_readings_while_their_rows_are_locked() {
+    let devices = Devices::start();
+    let mut gateway = Deployment::new(devices.port());
+    let _lock = gateway.database.lock_rows("SELECT FROM devices");
+    gateway.add_worker();
+    gateway.await_readings(DEVICES);
 }
 
 #[test]
