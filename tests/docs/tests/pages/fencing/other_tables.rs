@@ -108,7 +108,7 @@ async fn claim_overtakes(insert: &str) -> bool {
 async fn a_claim_waits_for_the_documented_insert_but_not_for_a_foreign_key() {
     let [insert, _] = insert_and_batch_claim();
     assert!(!claim_overtakes(insert).await, "the claim must wait for the insert");
-    assert!(claim_overtakes(&without(insert, "FOR SHARE")).await);
+    assert!(claim_overtakes(&without(insert, "FOR NO KEY UPDATE")).await);
 }
 
 /// Returns how many rows the old owner inserts while the new owner's claim is about to commit.
@@ -127,7 +127,7 @@ async fn rows_inserted_during_a_claim(insert: &str) -> u64 {
 async fn the_documented_insert_waits_for_a_claim_and_then_inserts_nothing() {
     let [insert, _] = insert_and_batch_claim();
     assert_eq!(rows_inserted_during_a_claim(insert).await, 0);
-    assert_eq!(rows_inserted_during_a_claim(&without(insert, "FOR SHARE")).await, 1);
+    assert_eq!(rows_inserted_during_a_claim(&without(insert, "FOR NO KEY UPDATE")).await, 1);
 }
 
 /// Claims both feeds in the middle of a batch of writes that locks them in ascending order. Returns
