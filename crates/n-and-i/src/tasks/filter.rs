@@ -1,13 +1,15 @@
-//! Decides when the filter of the user's load function is tested, as a pure state machine.
+//! Decides when the filter of the user's load function is tested, and what a test shows, as a pure
+//! state machine.
 //!
 //! A load function may select rows by something other than their key's partition, such as another
 //! column or another partition count. The owner of a key then does not get its task, and the worker
 //! that does get the task ignores it. One load cannot show that, because it looks like an
 //! unfiltered load of a smaller table. So the loader tests one returned key with further calls.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::roster::TaskList;
+use super::schedule::Batch;
 
 /// Makes each kind of test once, and repeats it only while its verdict is `Wrong`.
 #[derive(Default)]
@@ -16,14 +18,15 @@ pub(super) struct FilterTests {
 }
 
 /// A key that a load has returned, and that a load of its partition alone must return too.
+#[derive(Clone)]
 pub(super) struct Sample<K> {
     pub(super) partition: i32,
     pub(super) key: K,
-    pub(super) kind: SampleKind,
+    kind: SampleKind,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum SampleKind {
+enum SampleKind {
     /// A key of a partition that was not asked for. This is the better test, because a wrong filter
     /// can be right for some keys, but not for this one.
     Foreign,
@@ -32,6 +35,7 @@ pub(super) enum SampleKind {
     Greatest,
 }
 
+/// What a test has shown about the filter.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Verdict {
     Right,
@@ -65,10 +69,45 @@ impl FilterTests {
         Some(Sample { partition, key: key.clone(), kind })
     }
 
-    /// Records a test's verdict. `Unknown` does not replace `Wrong`.
-    pub(super) fn handle_verdict(&mut self, kind: SampleKind, verdict: Verdict) {
-        if verdict != Verdict::Unknown || !self.verdicts.contains_key(&kind) {
-            self.verdicts.insert(kind, verdict);
+    /// Records the verdict of the test with this sample. `Unknown` does not replace `Wrong`, or one
+    /// failed call would hide a wrong filter for the life of the process.
+    pub(super) fn handle_verdict<K>(&mut self, sample: &Sample<K>, verdict: Verdict) {
+        if verdict != Verdict::Unknown || !self.verdicts.contains_key(&sample.kind) {
+            self.verdicts.insert(sample.kind, verdict);
+        }
+    }
+}
+
+impl<K: Ord> Sample<K> {
+    /// Returns whether a call has returned the key.
+    pub(super) fn is_among<V>(&self, tasks: &[(K, V)]) -> bool {
+        tasks.iter().any(|(key, _)| *key == self.key)
+    }
+
+    /// Returns the partitions for the second call, which follows if the key's own partition lacks
+    /// the key. They are never empty, because a sample's load includes another partition.
+    ///
+    /// A missing key proves nothing, because its row may be gone, or a replica may lag. But an exact
+    /// filter never returns the key for other partitions, whatever happens to the rows. So the second
+    /// call must leave the key's partition out.
+    pub(super) fn other_partitions(&self, loaded: &Batch) -> Vec<i32> {
+        loaded.iter().copied().filter(|&partition| partition != self.partition).collect()
+    }
+
+    /// Judges a filter that has omitted the key from `own`, the tasks of the key's partition.
+    /// `others` is the result of the second call.
+    pub(super) fn judge_omission<V>(&self, own: &[(K, V)], others: &[(K, V)]) -> Verdict {
+        let own: BTreeSet<&K> = own.iter().map(|(key, _)| key).collect();
+        let common = others.iter().filter(|(key, _)| own.contains(key)).count();
+        // If both calls return much the same rows, the source filters coarsely or not at all, and
+        // has answered the first call from an older copy. One common key is not enough, because a
+        // wrong source may add a constant task to each result.
+        if 2 * common > own.len() {
+            Verdict::Right
+        } else if self.is_among(others) {
+            Verdict::Wrong
+        } else {
+            Verdict::Unknown
         }
     }
 }

@@ -3,6 +3,7 @@
 
 use super::schedule::Batch;
 
+/// Remembers where a wrong filter is listed.
 #[derive(Default)]
 pub(super) struct FilterListing {
     /// The partition whose runner lists the wrong filter as a failure.

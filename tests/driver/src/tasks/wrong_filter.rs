@@ -1,5 +1,7 @@
 //! `run_tasks`: a loader whose filter loses tasks is reported, and a correct loader is not.
 
+mod correct_loaders;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -270,6 +272,62 @@ async fn a_test_whose_call_fails_proves_nothing_and_ends_a_listed_failure() {
         group.reload().await;
         assert_eq!(group.failure_counts(), [1], "{incident:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_test_that_loses_its_row_does_not_clear_a_wrong_filter_for_good() {
+    let mut group = Deployment::new(OTHER_COLUMN);
+    group.add_workers(1).await;
+    group.table().incidents.push_back(Incident::Delete(20));
+    group.reload().await;
+    assert_eq!(group.log.count(WRONG), 1);
+    group.reload().await;
+    assert_eq!((group.log.count(WRONG), group.failure_counts()), (2, vec![1]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_filter_costs_two_calls_after_each_load_until_a_test_passes() {
+    let mut group = Deployment::new(OTHER_COLUMN);
+    group.add_workers(1).await;
+    let all = Vec::from_iter(0..COUNT);
+    assert_eq!(group.table().calls, [&all[..], &[6], &all[..6]]);
+    group.table().filter = EXACT;
+    for expected in [2, 1] {
+        group.table().calls.clear();
+        group.reload().await;
+        assert_eq!(group.table().calls.len(), expected);
+    }
+}
+
+/// The loader still returns foreign keys after the repair, so only a new test can clear it.
+#[tokio::test(start_paused = true)]
+async fn a_repaired_row_ends_the_failure_of_a_coarse_filter() {
+    let mut group = Deployment::new(|key, partition| match key {
+        0 => partition == 2,
+        _ => COARSE(key, partition),
+    });
+    group.add_workers(1).await;
+    let reloader = &group.workers[0].1;
+    reloader.reload_key(&2).await.unwrap();
+    pass(0.1).await;
+    assert_eq!(group.failure_counts(), [1]);
+    group.table().filter = COARSE;
+    reloader.reload_key(&2).await.unwrap();
+    pass(0.1).await;
+    assert_eq!((group.log.count(WRONG), group.failure_counts()), (1, vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_passed_test_of_a_foreign_key_does_not_clear_the_verdict_on_the_greatest_key() {
+    let mut group = Deployment::new(|key, partition| match key {
+        20 => partition == 4,
+        _ => COARSE(key, partition),
+    });
+    group.add_workers(1).await;
+    group.workers[0].1.reload_key(&2).await.unwrap();
+    group.reload().await;
+    assert_eq!(group.table().calls[3..5], [[2], [3]]);
+    assert_eq!(group.failure_counts(), [2]);
 }
 
 #[tokio::test(start_paused = true)]
