@@ -1,6 +1,7 @@
 //! A private Redis Cluster for one test.
 
 use std::collections::BTreeMap;
+use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use super::redis_server::RedisServer;
@@ -22,6 +23,8 @@ const MEET_AGAIN: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct RedisCluster {
     nodes: Vec<Node>,
+    /// The address by which the nodes know each other, and which they name in redirects.
+    host: &'static str,
 }
 
 #[derive(Debug)]
@@ -53,9 +56,20 @@ impl RedisCluster {
     /// Starts a cluster of three primaries, of which the first `replicas` have one replica each.
     /// Node 3 is the replica of node 0, and so on.
     pub fn with_replicas(replicas: usize) -> Self {
+        Self::at("127.0.0.1", &[], replicas)
+    }
+
+    /// Like [`with_replicas`](Self::with_replicas), but the nodes redirect clients to `::1`. They
+    /// also listen on 127.0.0.1, for the test's own commands.
+    pub fn on_ipv6(replicas: usize) -> Self {
+        assert!(TcpListener::bind("[::1]:0").is_ok(), "enable IPv6 on the loopback interface");
+        Self::at("::1", &["--bind", "::1", "127.0.0.1"], replicas)
+    }
+
+    fn at(host: &'static str, options: &[&str], replicas: usize) -> Self {
         assert!(replicas <= PRIMARIES, "one replica for each primary at most");
-        let nodes = (0..PRIMARIES + replicas).map(|_| Node::start()).collect();
-        let cluster = Self { nodes };
+        let nodes = (0..PRIMARIES + replicas).map(|_| Node::start(options)).collect();
+        let cluster = Self { nodes, host };
         cluster.join();
         for replica in PRIMARIES..PRIMARIES + replicas {
             cluster.replicate(replica, replica - PRIMARIES);
@@ -100,7 +114,7 @@ impl RedisCluster {
     fn meet(&self) {
         let first = self.node(0).port().to_string();
         for node in &self.nodes[1..] {
-            node.server.command::<String>(&["CLUSTER", "MEET", "127.0.0.1", &first]);
+            node.server.command::<String>(&["CLUSTER", "MEET", self.host, &first]);
         }
     }
 
@@ -285,11 +299,11 @@ impl RedisCluster {
 }
 
 impl Node {
-    fn start() -> Self {
+    fn start(options: &[&str]) -> Self {
         // The cluster bus listens on the node's port plus 10000. If that port is taken, the start
         // fails, and `start_with` retries on another port.
-        let options = ["--cluster-enabled", "yes", "--cluster-node-timeout", NODE_TIMEOUT];
-        let server = RedisServer::start_with(&options);
+        let clustered = ["--cluster-enabled", "yes", "--cluster-node-timeout", NODE_TIMEOUT];
+        let server = RedisServer::start_with(&[&clustered, options].concat());
         let id = server.command(&["CLUSTER", "MYID"]);
         Self { server, id, live: true }
     }

@@ -1,0 +1,80 @@
+//! A cluster whose redirects name an IPv6 address, which fred cannot parse. The adapter recognizes
+//! that by the text of fred's error, so these tests notice if fred rewords it.
+
+use std::time::Duration;
+
+use fred::prelude::{Builder, ClientLike, ReconnectPolicy};
+use fred::types::config::{Config as FredConfig, ServerConfig};
+use n_and_i::Config;
+use n_and_i_fred::FredRegistry;
+use n_and_i_test_support::{Group, RedisCluster, eventually_async};
+use tokio::time::{sleep, timeout};
+
+use crate::support::{connected, recovers, register};
+
+/// The node that serves the group at first.
+const FIRST: usize = 0;
+const SECOND: usize = 1;
+const REPLICA_OF_FIRST: usize = 3;
+
+/// Long enough not to affect any test.
+const INTERVAL: Duration = Duration::from_secs(60);
+
+/// Starts a cluster in which the first node has a replica, and returns its URL too.
+fn start_cluster() -> (RedisCluster, String) {
+    let cluster = RedisCluster::on_ipv6(1);
+    cluster.prevent_failover();
+    let url = format!("redis-cluster://[::1]:{}", cluster.node(SECOND).port());
+    (cluster, url)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs IPv6"]
+async fn a_worker_with_partitions_follows_a_failover() {
+    let (cluster, url) = start_cluster();
+    let name = cluster.name_served_by(FIRST, "fred");
+    let config = Config::new(name, Duration::from_secs(1)).unwrap().with_partitions(12).unwrap();
+    let mut workers = Group::of(&config);
+    workers.join(FredRegistry::connect(url).await.unwrap(), &config);
+    workers.settled().await;
+
+    cluster.promote(REPLICA_OF_FIRST);
+    let renews = || (cluster.node(REPLICA_OF_FIRST).calls("evalsha") > 5).then_some(());
+    eventually_async("the worker renews its lease on the new primary", renews).await;
+    workers.settled().await;
+}
+
+#[tokio::test]
+#[ignore = "needs IPv6"]
+async fn registrations_follow_a_failover() {
+    let (cluster, url) = start_cluster();
+    let registry = FredRegistry::connect(url).await.unwrap();
+    let config = Config::new(cluster.name_served_by(FIRST, "fred"), INTERVAL).unwrap();
+    register(&registry, &config).await.unwrap();
+
+    cluster.promote(REPLICA_OF_FIRST);
+    register(&registry, &config).await.unwrap_err();
+    recovers(&registry, &config).await;
+}
+
+#[tokio::test]
+#[ignore = "needs IPv6"]
+async fn registrations_follow_a_migration_without_a_reconnect_of_the_services_client() {
+    let (cluster, _) = start_cluster();
+    let server = ServerConfig::new_clustered(vec![("::1", cluster.node(SECOND).port())]);
+    let mut builder = Builder::from_config(FredConfig { server, ..FredConfig::default() });
+    // A reconnect would hold the service's commands for this delay, which outlasts the test.
+    builder.set_policy(ReconnectPolicy::new_constant(0, 3_600_000));
+    let (client, registry) = connected(&builder).await;
+    let config = Config::new(cluster.name_served_by(FIRST, "fred"), INTERVAL).unwrap();
+    let migration = cluster.begin_migration(cluster.slot(config.group().name()), SECOND);
+    for _ in 0..3 {
+        // The group has no keys yet, so its node answers `ASK`.
+        register(&registry, &config).await.unwrap_err();
+        sleep(Duration::from_millis(100)).await;
+        let ping = timeout(INTERVAL, client.ping::<()>(None)).await;
+        ping.expect("the service's client must keep working").unwrap();
+    }
+    migration.finish();
+    recovers(&registry, &config).await;
+}
