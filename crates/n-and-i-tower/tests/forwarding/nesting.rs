@@ -1,14 +1,14 @@
 //! The layer inside a nested router, where it sees the path without the prefix.
 
 use axum::Router;
-use axum::extract::{OriginalUri, Request};
+use axum::extract::{NestedPath, OriginalUri, Request};
 use axum::routing::get;
 use http::{StatusCode, Uri};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use n_and_i_tower::{Body, ForwardLayer, key_after};
-use tower::Layer;
 use tower::util::MapRequestLayer;
+use tower::{Layer, ServiceExt};
 
 use crate::clock::PacedClock;
 use crate::group::{Group, Worker, status_and_text};
@@ -61,6 +61,27 @@ async fn a_route_without_the_prefix_does_not_answer_for_the_nested_one() {
 async fn the_prefix_may_have_several_levels_and_a_parameter() {
     let mount = |rooms| Router::new().nest("/{tenant}", Router::new().nest_service("/v1", rooms));
     assert_answers(mount, "/a%2Fb/v1/rooms/7", "owner /a%2Fb/v1/rooms/7 /rooms/7").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_nested_handler_can_call_another_uri_with_its_own_head_if_it_removes_the_nested_path() {
+    let mount = |rooms: Router| {
+        let inner = rooms.clone();
+        let lobby = async move |mut request: Request| {
+            *request.uri_mut() = Uri::from_static("/rooms/7");
+            request.extensions_mut().remove::<NestedPath>();
+            inner.oneshot(request).await
+        };
+        rooms.nest("/api", Router::new().route("/lobby", get(lobby)))
+    };
+    let group = Group::new();
+    let (listener, owner) = listen().await;
+    serve(listener, rooms(&group.owner(&owner).await, "owner"));
+    let (listener, other) = listen().await;
+    serve(listener, mount(rooms(&group.bystander(), "other")));
+    let _clock = PacedClock::start();
+    let response = client().get(format!("http://{other}/api/lobby").parse().unwrap()).await;
+    assert_eq!(status_and_text(response.unwrap()).await.1, "owner /rooms/7 /rooms/7");
 }
 
 /// The owner's own path shows which URI was sent to it.
