@@ -7,9 +7,9 @@ use n_and_i::{Key, Pair, Share};
 
 /// Says which tasks a pair owns. A task is named by the number that the loop reports to its host.
 #[derive(Clone)]
-pub(super) struct Placement(Arc<dyn Fn(Pair, u64) -> bool + Send + Sync>);
+pub(super) struct Ownership(Arc<dyn Fn(Pair, u64) -> bool + Send + Sync>);
 
-impl Placement {
+impl Ownership {
     /// Takes each task's number as its id.
     pub(super) fn by_id() -> Self {
         Self(Arc::new(Pair::owns))
@@ -39,8 +39,8 @@ impl Placement {
     }
 }
 
-impl fmt::Debug for Placement {
+impl fmt::Debug for Ownership {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Placement").finish_non_exhaustive()
+        f.debug_struct("Ownership").finish_non_exhaustive()
     }
 }
