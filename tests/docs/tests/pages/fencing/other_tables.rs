@@ -1,114 +1,42 @@
-//! The page's `INSERT` races with the next owner's claim, on a real PostgreSQL.
+//! The page's `INSERT` races with claims and with other writes, on a real PostgreSQL.
 
-use std::time::{Duration, Instant};
+use futures_util::future::join_all;
 
-use n_and_i_test_support::TestDatabase;
-use sqlx::{AssertSqlSafe, Connection, PgConnection};
-use tokio::task::JoinHandle;
+use super::feeds::{
+    Feeds, NEW_TOKEN, OLD_TOKEN, Outcome, assert_fails, bind, execute, insert_and_batch_claim,
+    replaced, without,
+};
+use super::{PAGE, statements};
+use crate::sql::{between, run};
 
-use super::{statements, statements_under};
-use crate::sql::run;
+const LOCK: &str = "FOR NO KEY UPDATE";
+const DEADLOCK_DETECTED: &str = "40P01";
 
-const OLD_TOKEN: i64 = 1;
-const NEW_TOKEN: i64 = 2;
-
-/// The number of rows that a statement has changed.
-type Outcome = sqlx::Result<u64>;
-
-/// Returns the page's insert, and its claim of several tasks.
-fn insert_and_batch_claim() -> [&'static str; 2] {
-    statements_under("### Writes to another table")
-}
-
-/// Replaces the parameters of one of the page's statements.
-fn bind(sql: &str, id: i64, token: i64) -> String {
-    sql.replace(":ids", "ARRAY[2, 1]")
-        .replace(":id", &id.to_string())
-        .replace(":token", &token.to_string())
-        .replace(":title", "'news'")
-}
-
-fn without(sql: &str, clause: &str) -> String {
-    assert!(sql.contains(clause), "{sql} must have {clause}");
-    sql.replace(clause, "")
-}
-
-/// Two feeds that the old owner has claimed, and a table of items with a foreign key to them.
-struct Feeds {
-    database: TestDatabase,
-    /// The connection whose transaction stays open while another statement starts.
-    first: PgConnection,
-}
-
-impl Feeds {
-    async fn create() -> Self {
-        let [add_token, claim, ..] = statements();
-        let database = TestDatabase::create();
-        let mut first = PgConnection::connect(&database.url()).await.unwrap();
-        let tables = "CREATE TABLE feeds (id bigint PRIMARY KEY);
-            CREATE TABLE items (feed bigint REFERENCES feeds, title text);
-            INSERT INTO feeds VALUES (1), (2);";
-        run(&mut first, &format!("{tables} {add_token}")).await;
-        // These claims store the rows in descending order, and the statistics make PostgreSQL scan
-        // so small a table in that order.
-        for id in [2, 1] {
-            assert_eq!(run(&mut first, &bind(claim, id, OLD_TOKEN)).await, 1);
-        }
-        run(&mut first, "ANALYZE feeds").await;
-        Self { database, first }
-    }
-
-    /// Runs a statement that changes one row, and does not commit it yet.
-    async fn begin(&mut self, sql: &str) {
-        run(&mut self.first, "BEGIN").await;
-        assert_eq!(run(&mut self.first, sql).await, 1, "{sql}");
-    }
-
-    /// Starts a statement on a second connection. Returns when it has ended or waits for a lock.
-    async fn start(&mut self, sql: String) -> JoinHandle<Outcome> {
-        let mut second = PgConnection::connect(&self.database.url()).await.unwrap();
-        let pid = sqlx::query_scalar("SELECT pg_backend_pid()").fetch_one(&mut second);
-        let pid: i32 = pid.await.unwrap();
-        let statement = tokio::spawn(async move { execute(&mut second, sql).await });
-        let start = Instant::now();
-        while !statement.is_finished() && !self.is_blocked(pid).await {
-            assert!(start.elapsed() < Duration::from_mins(3), "the statement must end or wait");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        statement
-    }
-
-    async fn is_blocked(&mut self, pid: i32) -> bool {
-        let query = sqlx::query_scalar("SELECT pg_blocking_pids($1) <> '{}'").bind(pid);
-        query.fetch_one(&mut self.first).await.unwrap()
-    }
-
-    async fn commit(&mut self) {
-        run(&mut self.first, "COMMIT").await;
-    }
-}
-
-async fn execute(connection: &mut PgConnection, sql: String) -> Outcome {
-    Ok(sqlx::raw_sql(AssertSqlSafe(sql)).execute(connection).await?.rows_affected())
-}
-
-/// Returns whether the new owner's claim overtakes an insert that is about to commit.
-async fn claim_overtakes(insert: &str) -> bool {
-    let [_, claim, ..] = statements();
+/// Returns whether a write of one row overtakes an insert that is about to commit.
+async fn overtakes(write: &str, insert: &str) -> bool {
     let mut feeds = Feeds::create().await;
     feeds.begin(&bind(insert, 1, OLD_TOKEN)).await;
-    let claim = feeds.start(bind(claim, 1, NEW_TOKEN)).await;
-    let has_overtaken = claim.is_finished();
+    let write = feeds.start(bind(write, 1, NEW_TOKEN)).await;
+    let has_overtaken = write.is_finished();
     feeds.commit().await;
-    assert_eq!(claim.await.unwrap().unwrap(), 1);
+    assert_eq!(write.await.unwrap().unwrap(), 1);
     has_overtaken
 }
 
 #[tokio::test]
 async fn a_claim_waits_for_the_documented_insert_but_not_for_a_foreign_key() {
+    let [_, claim, ..] = statements();
     let [insert, _] = insert_and_batch_claim();
-    assert!(!claim_overtakes(insert).await, "the claim must wait for the insert");
-    assert!(claim_overtakes(&without(insert, "FOR NO KEY UPDATE")).await);
+    assert!(!overtakes(claim, insert).await, "the claim must wait for the insert");
+    assert!(overtakes(claim, &without(insert, LOCK)).await);
+}
+
+#[tokio::test]
+async fn the_documented_insert_blocks_no_foreign_key_but_for_update_does() {
+    let [insert, _] = insert_and_batch_claim();
+    let unfenced = "INSERT INTO items VALUES (:id, 'from another service')";
+    assert!(overtakes(unfenced, insert).await, "the check of the foreign key must not wait");
+    assert!(!overtakes(unfenced, &replaced(insert, LOCK, "FOR UPDATE")).await);
 }
 
 /// Returns how many rows the old owner inserts while the new owner's claim is about to commit.
@@ -127,29 +55,71 @@ async fn rows_inserted_during_a_claim(insert: &str) -> u64 {
 async fn the_documented_insert_waits_for_a_claim_and_then_inserts_nothing() {
     let [insert, _] = insert_and_batch_claim();
     assert_eq!(rows_inserted_during_a_claim(insert).await, 0);
-    assert_eq!(rows_inserted_during_a_claim(&without(insert, "FOR NO KEY UPDATE")).await, 1);
+    assert_eq!(rows_inserted_during_a_claim(&without(insert, LOCK)).await, 1);
 }
 
-/// Claims both feeds in the middle of a batch of writes that locks them in ascending order. Returns
-/// how many feeds were claimed, or the error of either side.
-async fn claim_during_a_batch_of_writes(batch_claim: &str) -> Outcome {
-    let [insert, _] = insert_and_batch_claim();
+/// Runs four inserts for one feed at once, with a trigger that updates the feed's row.
+async fn four_inserts_with_a_trigger(insert: &str) -> Vec<Outcome> {
     let mut feeds = Feeds::create().await;
-    feeds.begin(&bind(insert, 1, OLD_TOKEN)).await;
-    let claim = feeds.start(bind(batch_claim, 0, NEW_TOKEN)).await;
-    execute(&mut feeds.first, bind(insert, 2, OLD_TOKEN)).await?;
+    let trigger = "ALTER TABLE feeds ADD item_count int NOT NULL DEFAULT 0;
+        CREATE FUNCTION count_item() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            UPDATE feeds SET item_count = item_count + 1 WHERE id = NEW.feed;
+            RETURN NULL;
+        END $$;
+        CREATE TRIGGER count_item AFTER INSERT ON items FOR EACH ROW EXECUTE FUNCTION count_item()";
+    run(&mut feeds.first, trigger).await;
+    // This lock keeps every trigger from updating the row until all four inserts have started.
+    feeds.begin("SELECT FROM feeds WHERE id = 1 FOR SHARE").await;
+    let mut inserts = Vec::new();
+    for _ in 0..4 {
+        inserts.push(feeds.start(bind(insert, 1, OLD_TOKEN)).await);
+    }
     feeds.commit().await;
-    let claimed = claim.await.unwrap()?;
-    let late_claim = bind(batch_claim, 0, OLD_TOKEN);
-    assert_eq!(run(&mut feeds.first, &late_claim).await, 0, "a late claim must match no row");
-    Ok(claimed)
+    join_all(inserts).await.into_iter().map(Result::unwrap).collect()
+}
+
+#[tokio::test]
+async fn concurrent_inserts_whose_trigger_updates_the_feed_deadlock_only_with_for_share() {
+    let [insert, _] = insert_and_batch_claim();
+    for outcome in four_inserts_with_a_trigger(insert).await {
+        assert_eq!(outcome.unwrap(), 1);
+    }
+    let outcomes = four_inserts_with_a_trigger(&replaced(insert, LOCK, "FOR SHARE")).await;
+    assert_fails(outcomes.into_iter().sum(), DEADLOCK_DETECTED);
+}
+
+/// Runs a statement for both feeds in the middle of a transaction that inserts for them in
+/// ascending order. Returns how many rows the statement has changed, or the error of either side.
+async fn run_during_a_batch_of_writes(feeds: &mut Feeds, batch: &str, token: i64) -> Outcome {
+    let [insert, _] = insert_and_batch_claim();
+    feeds.begin(&bind(insert, 1, OLD_TOKEN)).await;
+    let batch = feeds.start(bind(batch, 0, token)).await;
+    let second_insert = execute(&mut feeds.first, bind(insert, 2, OLD_TOKEN)).await;
+    feeds.commit().await;
+    second_insert.and(batch.await.unwrap())
 }
 
 #[tokio::test]
 async fn a_batch_of_claims_deadlocks_with_a_batch_of_writes_only_without_its_order() {
     let [_, batch_claim] = insert_and_batch_claim();
-    assert_eq!(claim_during_a_batch_of_writes(batch_claim).await.unwrap(), 2);
+    let mut feeds = Feeds::create().await;
+    assert_eq!(run_during_a_batch_of_writes(&mut feeds, batch_claim, NEW_TOKEN).await.unwrap(), 2);
+    let late_claim = bind(batch_claim, 0, OLD_TOKEN);
+    assert_eq!(run(&mut feeds.first, &late_claim).await, 0, "a late claim must match no row");
+
     let unordered = without(batch_claim, "ORDER BY id");
-    let error = claim_during_a_batch_of_writes(&unordered).await.unwrap_err();
-    assert_eq!(error.as_database_error().unwrap().code().unwrap(), "40P01", "{error}");
+    let mut feeds = Feeds::create().await;
+    let outcome = run_during_a_batch_of_writes(&mut feeds, &unordered, NEW_TOKEN).await;
+    assert_fails(outcome, DEADLOCK_DETECTED);
+}
+
+#[tokio::test]
+async fn two_batches_of_writes_deadlock_only_without_the_documented_order() {
+    let [insert, _] = insert_and_batch_claim();
+    let unordered = replaced(insert, "id = :id", "id = ANY(:ids)");
+    let ordered = replaced(&unordered, LOCK, between(PAGE, "select the rows with `", "`"));
+    let mut feeds = Feeds::create().await;
+    assert_eq!(run_during_a_batch_of_writes(&mut feeds, &ordered, OLD_TOKEN).await.unwrap(), 2);
+    let outcome = run_during_a_batch_of_writes(&mut feeds, &unordered, OLD_TOKEN).await;
+    assert_fails(outcome, DEADLOCK_DETECTED);
 }
