@@ -42,12 +42,17 @@ impl Database {
     }
 
     /// Locks the rows of a query in another transaction, until the result is dropped.
-    pub(super) fn lock_rows(&self, query: &str) -> (PgConnection, Runtime) {
+    pub(super) fn lock_rows(&self, query: &str) -> Transaction {
+        self.begin(&format!("{query} FOR UPDATE"))
+    }
+
+    /// Runs a statement in a transaction that stays open.
+    pub(super) fn begin(&self, statement: &str) -> Transaction {
         let runtime = Runtime::new().unwrap();
         let mut connection = runtime.block_on(PgConnection::connect(&self.url())).unwrap();
-        let lock = sqlx::raw_sql(AssertSqlSafe(format!("BEGIN; {query} FOR UPDATE")));
-        runtime.block_on(lock.execute(&mut connection)).unwrap();
-        (connection, runtime)
+        let begin = sqlx::raw_sql(AssertSqlSafe(format!("BEGIN; {statement}")));
+        runtime.block_on(begin.execute(&mut connection)).unwrap();
+        Transaction { connection, runtime }
     }
 
     /// Imitates a switchover whose name moves late: ends all sessions, and makes new ones read-only
@@ -78,5 +83,17 @@ impl Database {
         let output = psql.args(["-Atc", sql]).stdout(Stdio::piped()).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
+    }
+}
+
+/// An open transaction. Dropping it rolls it back.
+pub(super) struct Transaction {
+    connection: PgConnection,
+    runtime: Runtime,
+}
+
+impl Transaction {
+    pub(super) fn commit(mut self) {
+        self.runtime.block_on(sqlx::raw_sql("COMMIT").execute(&mut self.connection)).unwrap();
     }
 }

@@ -1,6 +1,7 @@
 //! The example `gateway` as real processes, with the tables of its guide.
 
 mod devices;
+pub(super) mod stand_ins;
 mod virtual_time;
 
 use std::process::Command;
@@ -14,7 +15,7 @@ use crate::database::Database;
 use crate::said;
 use devices::Devices;
 
-const GUIDE: &str = include_str!("../../../../docs/partitions/tasks.md");
+pub(super) const GUIDE: &str = include_str!("../../../../docs/partitions/tasks.md");
 /// How many devices the guide inserts.
 const DEVICES: usize = 100;
 
@@ -53,6 +54,13 @@ impl Deployment {
             let count = self.database.sql("SELECT count(DISTINCT device) FROM readings");
             (count == devices.to_string()).then_some(())
         });
+    }
+
+    /// Returns how many statements are waiting for a lock.
+    fn lock_waits(&self) -> usize {
+        let count = "SELECT count(*) FROM pg_stat_activity
+            WHERE datname = current_database() AND wait_event_type = 'Lock'";
+        self.database.sql(count).parse().unwrap()
     }
 
     /// Waits until a worker has logged a failure of this device, with this error.
@@ -117,8 +125,14 @@ fn a_device_that_a_later_owner_has_claimed_gets_no_login_and_loses_its_connectio
     gateway.await_readings(DEVICES - 1);
     gateway.await_failure(5, "has another token");
 
-    gateway.database.sql(&format!("UPDATE claims SET token = {} WHERE device = 10", i64::MAX));
+    // A reading that arrives while the later owner's claim is still uncommitted is late too.
+    let claim = format!("UPDATE claims SET token = {} WHERE device = 10", i64::MAX);
+    let claim = gateway.database.begin(&claim);
+    eventually("a reading waits for the claim", || (gateway.lock_waits() > 0).then_some(()));
+    gateway.database.sql("DELETE FROM readings");
+    claim.commit();
     gateway.await_failure(10, "has another token");
+    assert_eq!(gateway.database.sql("SELECT count(*) FROM readings WHERE device = 10"), "0");
     eventually("its connection closes", || (devices.connected() == DEVICES - 2).then_some(()));
     assert!(!devices.logins().contains(&5), "a refused claim must prevent the login");
 }
@@ -128,9 +142,62 @@ fn a_device_that_a_later_owner_has_claimed_gets_no_login_and_loses_its_connectio
 fn devices_connect_and_store_readings_while_their_rows_are_locked() {
     let devices = Devices::start();
     let mut gateway = Deployment::new(devices.port());
-    let _lock = gateway.database.lock_rows("SELECT FROM devices");
+    // Unlike an update's lock, this one also blocks the check of a foreign key.
+    let lock = gateway.database.lock_rows("SELECT FROM devices");
     gateway.add_worker();
     gateway.await_readings(DEVICES);
+    drop(lock);
+
+    let _update = gateway.database.begin("UPDATE devices SET address = address");
+    gateway.await_readings(DEVICES);
+    assert_eq!(gateway.lock_waits(), 0);
+}
+
+#[test]
+#[ignore = "real fault scenario"]
+fn with_a_foreign_key_the_advised_lock_timeout_fails_only_the_locked_devices() {
+    /// More than the connections of the gateway's pool.
+    const LOCKED: usize = 12;
+    assert!(GUIDE.contains("[Set `lock_timeout`]"), "the guide must advise the setting");
+    let devices = Devices::start();
+    let mut gateway = Deployment::new(devices.port());
+    let name = gateway.database.sql("SELECT current_database()");
+    gateway.database.sql(&format!(
+        "ALTER TABLE readings ADD FOREIGN KEY (device) REFERENCES devices;
+        ALTER ROLE postgres IN DATABASE {name} SET lock_timeout = '1s'"
+    ));
+    let first_rows = format!("SELECT FROM devices ORDER BY id LIMIT {LOCKED}");
+    let _lock = gateway.database.lock_rows(&first_rows);
+    gateway.add_worker();
+    gateway.await_failure(5, "lock timeout");
+    gateway.await_readings(DEVICES - LOCKED);
+}
+
+/// PgBouncer refuses a setting in the login's `options`. In transaction mode, it passes the effect
+/// of a `SET` on to other clients.
+#[test]
+#[ignore = "long run in real time"]
+fn the_pool_sets_no_timeout_for_its_sessions() {
+    let devices = Devices::start();
+    let mut gateway = Deployment::new(devices.port());
+    gateway.database.sql(
+        "ALTER TABLE readings ADD timeouts text
+        DEFAULT current_setting('lock_timeout') || ' ' || current_setting('statement_timeout')",
+    );
+    gateway.add_worker();
+    gateway.await_readings(DEVICES);
+    assert_eq!(gateway.database.sql("SELECT DISTINCT timeouts FROM readings"), "0 0");
+}
+
+#[test]
+#[ignore = "real fault scenario"]
+fn a_reading_that_the_database_rejects_fails_only_its_own_task() {
+    let devices = Devices::start();
+    let mut gateway = Deployment::new(devices.port());
+    gateway.database.sql("ALTER TABLE readings ADD CHECK (device <> 5)");
+    gateway.add_worker();
+    gateway.await_readings(DEVICES - 1);
+    gateway.await_failure(5, "violates check constraint");
 }
 
 #[test]

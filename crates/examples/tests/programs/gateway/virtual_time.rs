@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::future::{Ready, ready};
 use std::time::Duration;
 
 use n_and_i_test_support::paused::{join, pass};
@@ -12,50 +13,23 @@ use n_and_i_tokio::{BoxError, Config, Handle};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream, duplex};
 use tokio::{select, time::timeout};
 
-use stand_ins::{CLAIM, Connect, PgPool, STORE, TIMEOUT, TcpStream, query, write};
+use super::stand_ins::{CLAIM, PgPool, STORE, TIMEOUT, query, write};
 
 // `serve`, `log_in` and `ask`, which `build.rs` copies from the example.
 include!(concat!(env!("OUT_DIR"), "/gateway-task.rs"));
 
-/// Replaces the sockets and the database of the example. Every write succeeds.
-mod stand_ins {
-    use std::future::{Ready, ready};
+/// Replaces the sockets of the example.
+type TcpStream = DuplexStream;
 
-    use super::{BoxError, DuplexStream, Duration, device, duplex};
+trait Connect: Sized {
+    fn connect(address: &str) -> Ready<Result<Self, BoxError>>;
+}
 
-    pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
-    pub(super) const CLAIM: Statement = Statement;
-    pub(super) const STORE: Statement = Statement;
-
-    pub(super) type TcpStream = DuplexStream;
-
-    pub(super) trait Connect: Sized {
-        fn connect(address: &str) -> Ready<Result<Self, BoxError>>;
-    }
-
-    impl Connect for TcpStream {
-        fn connect(_: &str) -> Ready<Result<Self, BoxError>> {
-            let (near, far) = duplex(64);
-            tokio::spawn(device(far));
-            ready(Ok(near))
-        }
-    }
-
-    pub(super) struct PgPool;
-    pub(super) struct Statement;
-
-    impl Statement {
-        pub(super) fn bind(self, _: i64) -> Self {
-            self
-        }
-    }
-
-    pub(super) fn query(statement: Statement) -> Statement {
-        statement
-    }
-
-    pub(super) fn write(_: &PgPool, _: Statement) -> Ready<Result<(), BoxError>> {
-        ready(Ok(()))
+impl Connect for TcpStream {
+    fn connect(_: &str) -> Ready<Result<Self, BoxError>> {
+        let (near, far) = duplex(64);
+        tokio::spawn(device(far));
+        ready(Ok(near))
     }
 }
 
@@ -67,6 +41,7 @@ thread_local! {
     static LOGINS: RefCell<Vec<i64>> = const { RefCell::new(Vec::new()) };
     /// How many requests a device answers after its login. It hangs up at the next one.
     static ANSWERS: Cell<u32> = const { Cell::new(u32::MAX) };
+    static ANSWER: Cell<&'static [u8]> = const { Cell::new(b"42\n") };
 }
 
 /// Serves one connection. It refuses the login of a device that has another connection.
@@ -83,7 +58,7 @@ async fn device(socket: DuplexStream) {
     while let Ok(Some(_)) = lines.next_line().await
         && answers.next().is_some()
     {
-        _ = lines.get_mut().write_all(b"42\n").await;
+        _ = lines.get_mut().write_all(ANSWER.get()).await;
     }
     CONNECTED.with_borrow_mut(|connected| connected.remove(&id));
 }
@@ -152,4 +127,14 @@ async fn a_device_that_hangs_up_after_an_answer_is_reconnected_without_a_failure
     pass(40.0).await;
     assert_eq!(worker.status().failing, []);
     assert_eq!(LOGINS.take().into_iter().filter(|&id| id == 0).count(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_answer_without_a_newline_fails_at_the_limit() {
+    ANSWER.set(&[b'4'; 1025]);
+    let worker = start_worker(&Server::new().link());
+    pass(40.0).await;
+    let failing = worker.status().failing;
+    assert_eq!(failing.len(), 300);
+    assert!(format!("{:?}", failing[0]).contains("over 1 KiB"), "{:?}", failing[0]);
 }
