@@ -4,6 +4,8 @@ mod devices;
 pub(super) mod stand_ins;
 mod virtual_time;
 
+use std::io::Write;
+use std::net::TcpListener;
 use std::process::Command;
 use std::thread;
 use std::time::Duration;
@@ -198,6 +200,19 @@ fn a_reading_that_the_database_rejects_fails_only_its_own_task() {
     gateway.add_worker();
     gateway.await_readings(DEVICES - 1);
     gateway.await_failure(5, "violates check constraint");
+}
+
+#[test]
+#[ignore = "real fault scenario"]
+fn a_device_that_sends_no_newline_fails_at_the_limit() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let mut gateway = Deployment::new(listener.local_addr().unwrap().port());
+    gateway.database.sql("DELETE FROM devices WHERE id <> 5");
+    gateway.add_worker();
+    let (mut socket, _) = eventually("the gateway connects", || listener.accept().ok());
+    socket.write_all(&[b'4'; 1025]).unwrap();
+    gateway.await_failure(5, "over 1 KiB");
 }
 
 #[test]
