@@ -65,6 +65,7 @@ async fn registrations_follow_a_migration_without_a_reconnect_of_the_services_cl
     let mut builder = Builder::from_config(FredConfig { server, ..FredConfig::default() });
     // A reconnect would hold the service's commands for this delay, which outlasts the test.
     builder.set_policy(ReconnectPolicy::new_constant(0, 3_600_000));
+    builder.with_connection_config(|config| config.max_redirections = 0);
     let (client, registry) = connected(&builder).await;
     let config = Config::new(cluster.name_served_by(FIRST, "fred"), INTERVAL).unwrap();
     let migration = cluster.begin_migration(cluster.slot(config.group().name()), SECOND);
