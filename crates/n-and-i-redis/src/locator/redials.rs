@@ -1,45 +1,62 @@
 //! Passes over a stray sentinel, if one address leads to several sentinels.
 //!
 //! A sentinel that has restarted from scratch can monitor an empty primary of its own. We cannot
-//! refuse its answer, because a single sentinel for development gives the same one. So if a sentinel
-//! knows no replica, connect again, in the hope of reaching one that does.
+//! refuse its answer for good, because a single sentinel for development gives the same one. So do
+//! the first pod of a deployment, and a sentinel right after `SENTINEL RESET`. Instead, if a
+//! sentinel knows no replica, we *redial*: we close the connection and open another, which may lead
+//! to a sentinel that knows one.
+//!
+//! Only an answer causes a redial. A connection that fails or times out fails its attempt as usual.
+//! If we used the stray's answer then, a process that is short of CPU would follow the stray.
+//!
+//! These signs of a stray do not work:
+//!
+//! - `num-other-sentinels`. A stray at its old address still hears from its peers.
+//! - `PUBSUB NUMSUB` on the server that the sentinel names. An ACL can deny that command.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::sentinels::State;
 
-/// If one of three sentinels is a stray, the first connection and this many more all lead to it less
-/// than once in a million times.
+/// Suppose that each connection leads to one of three sentinels at random. Then the first
+/// connection and all redials lead to the stray less than once in a million times.
 const MAX_REDIALS: u32 = 12;
 
-/// Counts the connections that were given up since a sentinel last knew a replica.
+/// Counts the redials of votes and links since a sentinel last reported a replica.
 ///
-/// The count outlasts a cancelled attempt. Otherwise a worker whose primary has no replica would
-/// never connect, if all those connections take longer than one request may.
+/// The count outlasts a vote, also a cancelled one. Otherwise a worker whose primary has no replica
+/// would never connect, if all those connections together take longer than one request may.
 pub(super) struct Redials {
     limit: u32,
     count: AtomicU32,
 }
 
 impl Redials {
-    /// A URL with several addresses needs none, because its sentinels outvote a stray.
+    /// `addresses` is the number of addresses in the URL. If there are several, no redial is
+    /// allowed, because the other sentinels outvote a stray.
     pub(super) fn new(addresses: usize) -> Self {
-        Self { limit: if addresses == 1 { MAX_REDIALS } else { 0 }, count: AtomicU32::new(0) }
+        let limit = if addresses == 1 { MAX_REDIALS } else { 0 };
+        Self { limit, count: AtomicU32::new(0) }
     }
 
-    /// Records a sentinel's state, and returns whether that sentinel knows a replica.
-    pub(super) fn record(&self, state: &State) -> bool {
-        let knows_replica = state.get("num-slaves").is_none_or(|count| count != "0");
-        if knows_replica {
+    /// Resets the count if the sentinel that has reported `state` knows a replica.
+    pub(super) fn record(&self, state: &State) {
+        if knows_replica(state) {
             self.count.store(0, Ordering::Relaxed);
         }
-        knows_replica
     }
 
-    /// Returns whether to give up the new connection on which a sentinel has reported `state`.
+    /// [Records](Self::record) the first state on a new connection. Returns whether to replace that
+    /// connection, and counts the redial if so.
     pub(super) fn should_redial(&self, state: &State) -> bool {
+        self.record(state);
         let next = |count| (count < self.limit).then_some(count + 1);
-        !self.record(state)
+        !knows_replica(state)
             && self.count.try_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
     }
+}
+
+/// A sentinel that omits the number gives no reason for doubt.
+fn knows_replica(state: &State) -> bool {
+    state.get("num-slaves").is_none_or(|count| count != "0")
 }
