@@ -11,6 +11,7 @@
 //! | [`worker`] | sends requests through a registry |
 //! | [`properties`] | judges the history |
 //! | [`examples`] | has cases that are written by hand |
+//! | [`one_address`] | has such cases for sentinels that know no replica |
 //!
 //! To add an event, extend [`Event`](case::Event), and follow the compiler's errors. The servers run
 //! no Lua: a reply only says which server has granted the request. So the simulation shows which
@@ -19,6 +20,7 @@
 mod case;
 mod examples;
 mod network;
+mod one_address;
 mod process;
 mod properties;
 mod sentinel;
@@ -36,7 +38,7 @@ use tokio::time::sleep;
 use self::case::{Case, LONGEST_INTERVAL};
 pub(crate) use self::network::connect;
 pub(crate) use self::process::{is_running, spawn};
-use self::world::World;
+use self::world::{History, World};
 
 /// A property that a case has violated, and the history of that case.
 struct Failure {
@@ -44,14 +46,24 @@ struct Failure {
     trace: String,
 }
 
+/// Runs a case, and returns its history. Panics if the case violates a property.
+#[track_caller]
+fn check(case: Case) -> History {
+    match run(case) {
+        Ok(history) => history,
+        Err(Failure { property, trace }) => panic!("{property}\n{trace}"),
+    }
+}
+
 #[tokio::main(flavor = "current_thread", start_paused = true)]
-async fn run(case: Case) -> Result<(), Failure> {
+async fn run(case: Case) -> Result<History, Failure> {
     let world = Arc::new(World::new(case));
     join_all((0..world.case.workers.len()).map(|number| worker::run(&world, number))).await;
     // The registries are gone now. A query to a silent sentinel may still take four intervals.
     sleep(5 * LONGEST_INTERVAL).await;
     world.history().leftover_tasks = Handle::current().metrics().num_alive_tasks();
-    properties::check(&world).map_err(|property| Failure { property, trace: world.trace() })
+    properties::check(&world).map_err(|property| Failure { property, trace: world.trace() })?;
+    Ok(std::mem::take(&mut *world.history()))
 }
 
 /// Runs 50 cases. `SEARCHES=1` runs 2,000, `SCALE=n` n times as many as that, and `SEED=n` only one.

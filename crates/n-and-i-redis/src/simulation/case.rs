@@ -35,6 +35,8 @@ pub(super) struct Case {
     pub(super) gaps: [u64; SENTINELS],
     /// How long a sentinel takes to reach a server that it has begun to name.
     pub(super) time_to_contact: u64,
+    /// When the sentinels discover the old server's replica.
+    pub(super) first_replica: u64,
     /// The usual round trip to each of [`Host::ALL`].
     pub(super) round_trips: [u64; Host::ALL.len()],
     /// At most one for each host.
@@ -143,6 +145,7 @@ impl Case {
             delays: [0; SENTINELS],
             gaps: [0; SENTINELS],
             time_to_contact: 50,
+            first_replica: 0,
             round_trips: [2; Host::ALL.len()],
             faults: Vec::new(),
             workers: workers.into(),
@@ -172,6 +175,7 @@ impl Case {
             delays,
             gaps: [(); SENTINELS].map(|()| random.below(2_000)),
             time_to_contact: 30 << random.below(8),
+            first_replica: 0,
             round_trips: Host::ALL.map(|_| 1 + random.below(20)),
             faults: generate_faults(random),
             workers: generate_workers(random),
@@ -179,7 +183,8 @@ impl Case {
         if event == Event::Restart { case.with_downtime() } else { case }
     }
 
-    /// Adds the downtime of [`Event::Restart`], and keeps the other sentinels healthy.
+    /// Replaces the sentinels' faults by the downtime of [`Event::Restart`]. The other sentinels
+    /// must stay healthy, because workers follow a stray if they reach no other sentinel.
     pub(super) fn with_downtime(mut self) -> Self {
         let start = EVENT + self.delays[LAST_SENTINEL];
         let time = start - 100..start + self.gaps[LAST_SENTINEL];

@@ -2,14 +2,7 @@
 
 use super::case::Lookup::{AllSentinels, Factory, OneAddress};
 use super::case::{Case, Condition, EVENT, Event, Fault, Host, Server, Worker};
-use super::{Failure, run};
-
-#[track_caller]
-fn check(case: Case) {
-    if let Err(Failure { property, trace }) = run(case) {
-        panic!("{property}\n{trace}");
-    }
-}
+use super::check;
 
 const FAILOVER: Event = Event::Failover { leader: 0, leader_lag: 8_000 };
 
@@ -47,6 +40,7 @@ fn a_worker_that_stands_still_during_a_move_is_sent_away_when_it_continues() {
     check(Case::plain(Event::Move, [Worker::plain(AllSentinels), stalled_factory()]));
 }
 
+/// The new primary has no replica, and the turn must count all the same.
 #[test]
 fn a_single_turned_sentinel_suffices_if_the_url_has_no_other() {
     check(Case::plain(Event::Move, [Worker::plain(OneAddress(vec![0])), stalled_factory()]));
@@ -89,14 +83,6 @@ fn tasks_do_not_pile_up_while_a_stray_sentinel_is_behind_the_one_address() {
     check(Case::plain(Event::Stray, workers));
 }
 
-/// The first worker's link reconnects to that sentinel, and the newcomer asks it first.
-#[test]
-fn behind_one_address_workers_avoid_a_sentinel_that_has_restarted_from_scratch() {
-    let running = Worker::plain(OneAddress(vec![0, 2, 2, 2, 2]));
-    let newcomer = Worker { start: EVENT + 5_000, ..Worker::plain(OneAddress(vec![2, 2, 1])) };
-    check(Case::plain(Event::Restart, [running, newcomer]).with_downtime());
-}
-
 #[test]
 fn a_group_follows_a_move_that_is_undone() {
     check(Case::plain(Event::UndoneMove, [Worker::plain(AllSentinels), Worker::plain(Factory)]));
@@ -114,6 +100,15 @@ fn a_failover_back_to_a_server_that_was_moved_away_from_refuses_nobody() {
 fn a_watch_writes_only_while_the_sentinels_stay_turned() {
     let worker = Worker { stop: EVENT + 15_000, ..Worker::plain(AllSentinels) };
     check(Case::plain(Event::UndoneMove, [worker]));
+}
+
+#[test]
+fn a_watch_outlasts_an_outage_of_the_old_server() {
+    let time = EVENT + 8_000..EVENT + 20_000;
+    let faults = vec![Fault { host: Host::Server(Server::Old), condition: Condition::Down, time }];
+    let case = Case::plain(Event::Move, [Worker::plain(AllSentinels)]);
+    let history = check(Case { faults, ..case });
+    assert!(history.notices.iter().any(|notice| notice.written >= EVENT + 20_000));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::case::{Condition, Fault, Host, Server};
 use super::process::Process;
-use super::world::World;
+use super::world::{Connection, World};
 
 /// The host name that leads to any of the sentinels. Their own names are `sentinel-0` and so on.
 pub(super) const ANY_SENTINEL: &str = "any";
@@ -33,9 +33,8 @@ pub(crate) async fn connect(
     if current_fault(world, host).is_some_and(|fault| fault.condition == Condition::Down) {
         return Err(io::Error::from(io::ErrorKind::ConnectionRefused).into());
     }
-    world.history().last_connection = world.now();
     let (near, far) = duplex(1 << 16);
-    tokio::spawn(serve(Arc::clone(world), host, BufReader::new(far)));
+    tokio::spawn(record_and_serve(Arc::clone(world), host, far));
     let (connection, driver) =
         MultiplexedConnection::new_with_config(server.redis_settings(), near, config.clone())
             .await?;
@@ -43,20 +42,27 @@ pub(crate) async fn connect(
     Ok(connection)
 }
 
+async fn record_and_serve(world: Arc<World>, host: Host, stream: DuplexStream) {
+    let number = world.history().connections.len();
+    world.history().connections.push(Connection { host, opened: world.now(), closed: None });
+    serve(&world, host, BufReader::new(stream)).await;
+    world.history().connections[number].closed = Some(world.now());
+}
+
 /// Answers the commands on one connection, until the client closes it or a fault breaks it.
-async fn serve(world: Arc<World>, host: Host, mut stream: BufReader<DuplexStream>) {
+async fn serve(world: &World, host: Host, mut stream: BufReader<DuplexStream>) {
     let will_break = |fault: &&Fault| {
         matches!(fault.condition, Condition::Down | Condition::HalfOpen)
             && fault.time.start > world.now()
     };
     let Some(fault) = world.case.fault_of(host).filter(will_break) else {
-        answer_all(&world, host, &mut stream).await;
+        answer_all(world, host, &mut stream).await;
         return;
     };
     tokio::select! {
         biased;
         () = world.sleep_until(fault.time.start) => {}
-        _ = answer_all(&world, host, &mut stream) => return,
+        _ = answer_all(world, host, &mut stream) => return,
     }
     if fault.condition == Condition::HalfOpen {
         _ = tokio::io::copy(&mut stream, &mut sink()).await;

@@ -28,12 +28,17 @@ pub(super) fn check(world: &World) -> Result<(), &'static str> {
         require(is_by_hand || history.notices.is_empty(), "only a move may cause a notice")?;
     }
     require(spares_the_primary_in_the_end(world, history), "notices must stop after a turn back")?;
+    if case.event == Event::Restart {
+        let is_unused = history.requests.iter().all(|request| request.outcome != Ok(Server::New));
+        require(is_unused, "nobody may follow a sentinel that has restarted from scratch")?;
+    }
     if case.event == Event::MoveAndFailback {
         let has_ended = history.notices.iter().all(|notice| notice.expires < FAILBACK);
         require(has_ended, "a server that has been demoted must get no more notices")?;
     }
     require(history.notices.iter().all(|notice| notice.expires < END), "every notice must end")?;
-    require(history.last_connection < SETTLED, "reconnecting must end")?;
+    let has_settled = history.connections.iter().all(|connection| connection.opened < SETTLED);
+    require(has_settled, "reconnecting must end")?;
     require(history.leftover_tasks == 0, "every task must end")
 }
 

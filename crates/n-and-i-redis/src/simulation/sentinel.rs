@@ -14,6 +14,16 @@ pub(super) struct Knowledge {
     pub(super) is_leading: bool,
 }
 
+impl Knowledge {
+    /// Returns whether the sentinel knows a replica of the server that it describes.
+    pub(super) fn has_replica(self, case: &Case, now: u64) -> bool {
+        // After a failover, a sentinel counts the old server as a replica. After a move, it does
+        // not.
+        matches!(case.event, Event::Failover { .. })
+            || (self.has_contact && self.named == Server::Old && now >= case.first_replica)
+    }
+}
+
 /// The times at which a sentinel's knowledge changes, in order. Between `REMOVE` and `MONITOR`, it
 /// has none.
 pub(super) struct Timeline(pub(super) Vec<(u64, Option<Knowledge>)>);

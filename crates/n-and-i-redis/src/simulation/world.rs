@@ -26,7 +26,8 @@ pub(super) struct History {
     pub(super) notices: Vec<Notice>,
     /// The servers that have refused a request because of a notice.
     pub(super) refusing_servers: Vec<Server>,
-    pub(super) last_connection: u64,
+    /// In the order in which they were opened.
+    pub(super) connections: Vec<Connection>,
     /// How many tasks were still running long after the workers had stopped.
     pub(super) leftover_tasks: usize,
 }
@@ -40,6 +41,13 @@ pub(super) struct Request {
     pub(super) outcome: Result<Server, String>,
     /// How many background tasks of the registry had been running for over a second by then.
     pub(super) lasting_tasks: usize,
+}
+
+pub(super) struct Connection {
+    pub(super) host: Host,
+    pub(super) opened: u64,
+    /// `None` while it is open.
+    pub(super) closed: Option<u64>,
 }
 
 pub(super) struct Notice {
@@ -84,10 +92,36 @@ impl World {
     /// Runs a command on `host`, and returns the encoded reply.
     pub(super) fn answer(&self, host: Host, command: &[&str]) -> String {
         match host {
-            Host::Sentinel(number) => {
-                sentinel_reply(self.case.event, self.sentinels[number].at(self.now()), command)
-            }
+            Host::Sentinel(number) => self.sentinel_reply(number, command),
             Host::Server(server) => self.server_reply(server, command),
+        }
+    }
+
+    fn sentinel_reply(&self, number: usize, command: &[&str]) -> String {
+        let Some(knowledge) = self.sentinels[number].at(self.now()) else {
+            return "-ERR No such master with that name\r\n".into();
+        };
+        let Knowledge { epoch, named, has_contact, is_leading } = knowledge;
+        match command {
+            ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", _] => list(&[named.name(), "1"]),
+            ["SENTINEL", "MASTER", _] => {
+                let described = if is_leading { Server::Old.name() } else { named.name() };
+                let epoch = epoch.to_string();
+                let has_replica = knowledge.has_replica(&self.case, self.now());
+                let fields = [
+                    ["ip", described],
+                    ["port", "1"],
+                    ["runid", if has_contact { described } else { "" }],
+                    ["flags", if is_leading { "master,failover_in_progress" } else { "master" }],
+                    ["role-reported", "master"],
+                    ["config-epoch", &epoch],
+                    ["num-slaves", if has_replica { "1" } else { "0" }],
+                    // Even a stray hears from its peers, because it has kept its address.
+                    ["num-other-sentinels", if has_contact { "2" } else { "0" }],
+                ];
+                list(fields.as_flattened())
+            }
+            _ => panic!("a simulated sentinel does not know {command:?}"),
         }
     }
 
@@ -149,33 +183,6 @@ impl World {
         lines.sort_by_key(|(time, _)| *time);
         let lines: Vec<_> = lines.iter().map(|(time, text)| format!("{time:>7} {text}")).collect();
         format!("{:?}\n{}", self.case, lines.join("\n"))
-    }
-}
-
-fn sentinel_reply(event: Event, knowledge: Option<Knowledge>, command: &[&str]) -> String {
-    let Some(Knowledge { epoch, named, has_contact, is_leading }) = knowledge else {
-        return "-ERR No such master with that name\r\n".into();
-    };
-    match command {
-        ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", _] => list(&[named.name(), "1"]),
-        ["SENTINEL", "MASTER", _] => {
-            let described = if is_leading { Server::Old.name() } else { named.name() };
-            let epoch = epoch.to_string();
-            // After a failover, a sentinel counts the old server as a replica. After a move, it does not.
-            let knows_replica =
-                matches!(event, Event::Failover { .. }) || (has_contact && named == Server::Old);
-            let fields = [
-                ["ip", described],
-                ["port", "1"],
-                ["runid", if has_contact { described } else { "" }],
-                ["flags", if is_leading { "master,failover_in_progress" } else { "master" }],
-                ["role-reported", "master"],
-                ["config-epoch", &epoch],
-                ["num-slaves", if knows_replica { "1" } else { "0" }],
-            ];
-            list(fields.as_flattened())
-        }
-        _ => panic!("a simulated sentinel does not know {command:?}"),
     }
 }
 
