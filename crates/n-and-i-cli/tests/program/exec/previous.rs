@@ -4,6 +4,7 @@
 //! cannot. `tests/previous/commands/run` builds the release and then runs them.
 
 mod group;
+mod sentinels;
 
 use std::collections::BTreeSet;
 use std::env;
