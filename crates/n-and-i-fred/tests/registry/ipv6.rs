@@ -10,7 +10,8 @@ use n_and_i_fred::FredRegistry;
 use n_and_i_test_support::{Group, RedisCluster, eventually_async};
 use tokio::time::{sleep, timeout};
 
-use crate::support::{connected, recovers, register};
+use crate::cluster::connected_to_cluster;
+use crate::support::{recovers, register};
 
 /// The node that serves the group at first.
 const FIRST: usize = 0;
@@ -65,8 +66,7 @@ async fn registrations_follow_a_migration_without_a_reconnect_of_the_services_cl
     let mut builder = Builder::from_config(FredConfig { server, ..FredConfig::default() });
     // A reconnect would hold the service's commands for this delay, which outlasts the test.
     builder.set_policy(ReconnectPolicy::new_constant(0, 3_600_000));
-    builder.with_connection_config(|config| config.max_redirections = 0);
-    let (client, registry) = connected(&builder).await;
+    let (client, registry) = connected_to_cluster(builder).await;
     let config = Config::new(cluster.name_served_by(FIRST, "fred"), INTERVAL).unwrap();
     let migration = cluster.begin_migration(cluster.slot(config.group().name()), SECOND);
     for _ in 0..3 {
