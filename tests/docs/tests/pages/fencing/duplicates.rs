@@ -78,6 +78,26 @@ async fn the_insert_of_many_items_waits_for_a_claim_and_then_inserts_nothing() {
     assert_eq!(late_insert.await.unwrap().unwrap(), 0);
 }
 
+/// PostgreSQL does not lock a row that the same statement has changed, but skips it.
+#[tokio::test]
+async fn the_insert_of_many_items_stores_all_although_a_trigger_first_updates_the_feed() {
+    let mut feeds = feeds_with_a_unique_key().await;
+    let trigger = "CREATE FUNCTION touch_feed() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            UPDATE feeds SET token = token WHERE id = NEW.feed;
+            RETURN NEW;
+        END $$;
+        CREATE TRIGGER touch_feed BEFORE INSERT ON items
+            FOR EACH ROW EXECUTE FUNCTION touch_feed()";
+    run(&mut feeds.first, trigger).await;
+    let locking_in_the_join = "INSERT INTO items (feed, title)
+        SELECT id, title FROM feeds, unnest('{news, sport, weather}'::text[]) AS title
+        WHERE id = 1 FOR NO KEY UPDATE OF feeds";
+    assert_eq!(run(&mut feeds.first, locking_in_the_join).await, 1);
+
+    assert_eq!(run(&mut feeds.first, &bind(insert_many(), 1, OLD_TOKEN)).await, 3);
+    assert_eq!(titles(&mut feeds).await, ["news", "sport", "weather"]);
+}
+
 #[tokio::test]
 async fn only_a_duplicate_fires_an_update_trigger() {
     let mut feeds = feeds_with_a_unique_key().await;
