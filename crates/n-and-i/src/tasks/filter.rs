@@ -97,14 +97,15 @@ impl<K: Ord> Sample<K> {
     /// Judges a filter that has omitted the key from `own`, the tasks of the key's partition.
     /// `others` is the result of the second call.
     pub(super) fn judge_omission<V>(&self, own: &[(K, V)], others: &[(K, V)]) -> Verdict {
-        let own: BTreeSet<&K> = own.iter().map(|(key, _)| key).collect();
-        let common = others.iter().filter(|(key, _)| own.contains(key)).count();
-        // If both calls return much the same rows, the source filters coarsely or not at all, and
-        // has answered the first call from an older copy. One common key is not enough, because a
-        // wrong source may add a constant task to each result.
+        let [own, others] =
+            [own, others].map(|tasks| tasks.iter().map(|(key, _)| key).collect::<BTreeSet<_>>());
+        let common = own.intersection(&others).count();
+        // If the second call returns most of the first call's tasks, the source filters coarsely or
+        // not at all, and has answered the first call from an older copy. It takes most of them,
+        // because a wrong source may add a constant task to each result.
         if 2 * common > own.len() {
             Verdict::Right
-        } else if self.is_among(others) {
+        } else if others.contains(&self.key) {
             Verdict::Wrong
         } else {
             Verdict::Unknown

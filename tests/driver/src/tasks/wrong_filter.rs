@@ -245,6 +245,24 @@ async fn a_row_that_every_call_returns_does_not_hide_a_wrong_filter() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_row_that_a_call_repeats_for_each_partition_does_not_hide_a_wrong_filter() {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let source = TaskSource::new(async |asked: Vec<i32>| {
+        let query =
+            |partition| (0..=20).filter(move |&key| key == 0 || OTHER_COLUMN(key, partition));
+        Ok::<_, &str>(asked.into_iter().flat_map(query).map(|key| (key, ())))
+    });
+    let peers = join(Server::new().link(), partitions(COUNT));
+    spawn_boxed(peers.run_tasks(source, async |task| {
+        task.ended().await;
+        Ok::<_, &str>(())
+    }));
+    pass(20.0).await;
+    assert!(log.count(WRONG) > 0, "the worker must report the filter");
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_empty_table_proves_nothing_and_ends_a_listed_failure() {
     let mut group = Deployment::new(OTHER_COLUMN);
     group.table().keys.clear();
