@@ -46,6 +46,17 @@ impl Redials {
         }
     }
 
+    /// Allows no redial until a sentinel reports a replica.
+    pub(super) fn suspend(&self) {
+        self.count.store(self.limit, Ordering::Relaxed);
+    }
+
+    /// Returns whether a redial was made or suspended since a sentinel last reported a replica. Some
+    /// sentinel has then known the service's name.
+    pub(super) fn have_begun(&self) -> bool {
+        self.count.load(Ordering::Relaxed) > 0
+    }
+
     /// [Records](Self::record) the first state on a new connection. Returns whether to replace that
     /// connection, and counts the redial if so.
     pub(super) fn should_redial(&self, state: &State) -> bool {

@@ -121,6 +121,22 @@ async fn one_attempt_suffices_although_the_redials_together_exceed_the_time_limi
     assert!(u128::from(world.now()) > crate::runtime::STEP_TIMEOUT.as_millis());
 }
 
+/// The link breaks between `REMOVE` and `MONITOR`, and every third connection then fails or hangs.
+/// The old primary grants the worker's requests until a new link has seen the turn.
+#[test]
+fn redials_do_not_delay_leaving_after_a_move_to_a_server_without_a_replica() {
+    const GAP: u64 = 6_000;
+    // A link retries after an interval, but gives up on a frozen sentinel only after four.
+    for (condition, limit) in [(Condition::Down, 10_000), (Condition::Frozen, 25_000)] {
+        let case = Case::plain(Event::Move, [Worker::plain(OneAddress(vec![0, 1, 2]))]);
+        let history =
+            check(with_fault(Host::Sentinel(2), condition, Case { gaps: [GAP; 3], ..case }));
+        let last = history.requests.iter().rfind(|request| request.outcome == Ok(Server::Old));
+        let stay = last.unwrap().sent.saturating_sub(EVENT + GAP);
+        assert!(stay < limit, "{condition:?}: the worker has stayed for {stay} ms");
+    }
+}
+
 #[test]
 fn a_url_with_several_addresses_causes_no_redial() {
     let history = check(without_replica(Worker::plain(AllSentinels)));

@@ -1,6 +1,8 @@
-//! Three sentinels behind one address, of which one restarts with an empty primary of its own.
+//! Three sentinels behind one address, of which one has lost the primary's configuration.
 
-use n_and_i_redis::RedisRegistry;
+use std::assert_matches;
+
+use n_and_i_redis::{ConnectError, RedisRegistry};
 use n_and_i_test_support::{SentinelSetup, eventually_async};
 
 use crate::support::{assert_stays, unconnected};
@@ -24,4 +26,17 @@ async fn behind_one_address_running_and_new_registries_stay_on_the_real_primary(
         assert_stays(registry, setup.server(0)).await;
     }
     assert_eq!(empty.calls("eval") + empty.calls("evalsha"), 0);
+}
+
+/// No sentinel knows a replica, so the registry redials, and meets the last sentinel several times.
+#[tokio::test]
+#[ignore = "real fault scenario"]
+async fn a_redial_to_a_sentinel_that_lacks_the_service_does_not_fail_the_start() {
+    let setup = SentinelSetup::with_defaults(0);
+    setup.sentinel(2).command(&["SENTINEL", "REMOVE", setup.name()]);
+    let url = setup.url_with_one_address(&[0, 1, 0, 1, 0, 2]);
+    assert_stays(&RedisRegistry::connect(url).await.unwrap(), setup.server(0)).await;
+    // The only sentinel that this registry meets lacks the service, as with a misspelt name.
+    let refused = RedisRegistry::connect(setup.url_with_one_address(&[2])).await;
+    assert_matches!(refused, Err(ConnectError::SentinelRefused { .. }));
 }
