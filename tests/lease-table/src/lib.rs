@@ -3,7 +3,8 @@
 //! A store implements [`world::Store`]. It can then serve the random groups of [`world`], and run
 //! the tests of [`store_tests!`]. Those of [`arbitrary`] and [`histories`] are for a store that
 //! compares each of its answers with the reference table's. The tests of all
-//! parsers get their input from [`damage`].
+//! parsers get their input from [`damage`], and the searches of all packages get their size from
+//! [`effort`].
 //!
 //! This crate depends only on the core, so it shares no mistake with the driver's test kit.
 #![allow(clippy::missing_panics_doc, reason = "a test wants to fail")]
@@ -11,6 +12,7 @@
 
 pub mod arbitrary;
 pub mod damage;
+pub mod effort;
 #[expect(missing_docs, reason = "the name of a test says what it checks")]
 mod events;
 pub mod histories;

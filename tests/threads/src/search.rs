@@ -21,11 +21,11 @@ struct Checks {
 
 thread_local!(static CHECKS: RefCell<Checks> = RefCell::default());
 
-/// Runs the scenario with `SCALE` times this many seeds, from `SEED` on. Panics at the first
+/// Runs the scenario with `SCALE` times this many seeds, or only with `SEED`. Panics at the first
 /// failure.
-pub fn search<F: Future + 'static>(seeds: u64, scenario: fn() -> F) {
-    let first = variable("SEED", 0);
-    for seed in first..first + seeds * variable("SCALE", 1) {
+pub fn search<F: Future + 'static>(count: u64, scenario: fn() -> F) {
+    let all = 0..count * number("SCALE").unwrap_or(1);
+    for seed in number("SEED").map_or(all, |seed| seed..seed + 1) {
         let mode = match seed % 10 {
             0 => Mode::Single,
             1 | 2 => Mode::Stalls,
@@ -55,9 +55,9 @@ pub fn expect(holds: bool, name: &'static str) {
     always(holds || CHECKS.with_borrow(|checks| checks.has_stalls), name);
 }
 
-fn variable(name: &str, default: u64) -> u64 {
-    let Ok(text) = env::var(name) else { return default };
-    text.parse().unwrap_or_else(|_| panic!("{name} is {text:?}, must be a whole number"))
+fn number(name: &str) -> Option<u64> {
+    let text = env::var(name).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{name} is {text:?}, must be a whole number")))
 }
 
 fn run<F: Future + 'static>(seed: u64, mode: Mode, scenario: fn() -> F) {

@@ -1,5 +1,6 @@
 //! Simulations: tables, objects, and what ends with which exit code.
 
+use n_and_i_lease_table_tests::effort::short_or_full;
 use serde_json::Value;
 
 use crate::child::{Program, json};
@@ -183,11 +184,10 @@ fn a_run_in_which_no_task_is_ever_served_still_prints_its_row_and_exits_with_0()
     assert_eq!(rows[1..], [("1.0", "1.0", false), ("4000.0", "0.0", true)], "{lines:#?}");
 }
 
-/// Returns the seeds for runs of which at least one must violate exclusivity: a few, or twenty
-/// with `SEARCHES=1`.
+/// Returns the seeds for runs of which at least one must violate exclusivity: twenty, or three in
+/// a short search.
 pub(crate) fn seeds_for_a_violation() -> &'static str {
-    let is_search = std::env::var("SEARCHES").is_ok_and(|value| value == "1");
-    if is_search { "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20" } else { "1,2,3" }
+    short_or_full("1,2,3", "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20")
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! The state machines of pairs and of partitions, through their public interfaces.
 
 mod budget;
-mod effort;
 mod no_std;
 mod pairs;
 mod partitions;

@@ -1,6 +1,5 @@
 //! Tests of the partitions protocol. This file runs random groups under every kind of fault: no
-//! partition may ever have two owners, and each must have one when the faults are over. `SEED=n`
-//! repeats a run, `SEARCHES=1` runs all seeds instead of a few, and `SCALE=n` n times as many.
+//! partition may ever have two owners, and each must have one when the faults are over.
 
 mod answers;
 mod balancing;
@@ -28,9 +27,8 @@ mod worker;
 
 use std::time::Duration;
 
+use n_and_i_lease_table_tests::effort::short_or_full;
 use n_and_i_lease_table_tests::world::{Faults, INTERVAL, Size, World, seeds};
-
-use crate::effort::short_or_full;
 
 type Subject = Option<n_and_i_core::partitions::Table>;
 

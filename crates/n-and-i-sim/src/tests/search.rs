@@ -2,6 +2,8 @@
 
 use std::ops::RangeInclusive;
 
+use n_and_i_lease_table_tests::effort::{chosen_seed, number, scaled, seeds, short_or_full};
+
 use super::ledger::{Coverage, SharedLedger, WORKER_INTERVALS};
 use super::release::OPERATIONS;
 use super::sabotage::ACTS;
@@ -12,52 +14,35 @@ use crate::Fault;
 /// How many failing seeds a search collects before it stops.
 const MAX_FAILURES: usize = 5;
 
-pub(super) fn variable(name: &str) -> Option<u64> {
-    let text = std::env::var(name).ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{name} is {text:?}, must be a whole number")))
-}
-
-fn is_full_search() -> bool {
-    std::env::var("SEARCHES").is_ok_and(|value| value == "1")
-}
-
-/// Returns the seed `short`, the seeds `full` with `SEARCHES=1`, or the one in `SEED`.
-pub(super) fn seeds(short: u64, full: RangeInclusive<u64>) -> RangeInclusive<u64> {
-    match variable("SEED") {
-        Some(seed) => seed..=seed,
-        None if is_full_search() => full,
-        None => short..=short,
-    }
-}
-
-/// Runs seed after seed, and panics on a violation. By default it runs only `short_seeds`, which
-/// are chosen to be cheap. They cannot reach every fault and event, so it then returns no coverage.
+/// Runs seed after seed until they add up to `full_length` worker-intervals, and returns the
+/// coverage. Panics on a violation.
 ///
-/// These environment variables change the search:
+/// A short search runs only `short_seeds`, which are chosen to be cheap. They cannot reach every
+/// fault and event, so it returns no coverage. These environment variables also change the search:
 ///
-/// - `SEARCHES=1` runs the full search of `full_length` worker-intervals, and returns the coverage.
-/// - So do `WORKER_INTERVALS`, which sets another length, and `FIRST_SEED`.
+/// - `WORKER_INTERVALS` sets another length, and `FIRST_SEED` another start.
 /// - `SEED` prints the trace of one run instead.
 pub(super) fn search(
     short_seeds: RangeInclusive<u64>,
     full_length: u64,
     simulate: impl Fn(u64, bool) -> Run,
 ) -> Option<Coverage> {
-    if let Some(seed) = variable("SEED") {
+    if let Some(seed) = chosen_seed() {
         let run = simulate(seed, true);
         println!("{}", run.trace);
         assert_eq!(run.violation, None, "SEED={seed}");
         return None;
     }
-    let length = variable("WORKER_INTERVALS");
-    let first = variable("FIRST_SEED");
-    if !is_full_search() && length.is_none() && first.is_none() {
+    let length = number("WORKER_INTERVALS");
+    let first = number("FIRST_SEED");
+    let is_short = short_or_full(true, false);
+    if is_short && length.is_none() && first.is_none() {
         for seed in short_seeds {
             assert_eq!(simulate(seed, false).violation, None, "SEED={seed}");
         }
         return None;
     }
-    let length = length.unwrap_or(full_length);
+    let length = length.unwrap_or(scaled(full_length));
     let mut coverage = Coverage::new();
     let mut failures = Vec::new();
     let first = first.unwrap_or(1);
@@ -152,7 +137,7 @@ fn calling_finished_while_spawned_jobs_still_run_is_caught_as_two_owners() {
 
 #[test]
 fn a_seed_determines_the_run() {
-    for seed in seeds(3, 1..=4) {
+    for seed in seeds(3..=3, 1..=4) {
         let traced = simulate(seed, true);
         assert!(traced == simulate(seed, true), "SEED={seed}");
         assert_eq!(traced.coverage, simulate(seed, false).coverage, "SEED={seed}");

@@ -1,6 +1,4 @@
 //! The test kit for embedders: it passes correct loops, and names the mistake in wrong ones.
-//!
-//! `SCALE=n` multiplies the cases of the correct loops.
 
 mod keys;
 mod misuse;
@@ -20,7 +18,8 @@ fn assert_caught(result: Result<Report, Failure>, problem: Problem, advice: &str
     failure
 }
 
-/// Returns the number of cases for a correct loop.
+/// Returns the number of cases for a correct loop. The kit always starts at seed 1, so with `SEED`
+/// the chosen case is the last one.
 fn cases(count: u64) -> u64 {
     *crate::support::seeds(count).end()
 }

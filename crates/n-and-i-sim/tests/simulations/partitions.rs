@@ -5,9 +5,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use n_and_i::Config;
+use n_and_i_lease_table_tests::effort::short_or_full;
 use n_and_i_sim::{Fault, Faults, Outcome, Plan, Scenario};
 
-use crate::support::{self, short_or_full};
+use crate::support;
 
 /// By pairs and by partitions, the mean over some runs.
 fn both(scenario: &Scenario, figure: fn(&Outcome) -> Option<f64>) -> [f64; 2] {

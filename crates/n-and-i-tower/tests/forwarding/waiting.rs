@@ -12,6 +12,7 @@ use futures_util::{StreamExt, stream};
 use http::{HeaderMap, Request, Response, Version};
 use http_body::Frame;
 use http_body_util::{BodyExt, Channel, StreamBody};
+use n_and_i_lease_table_tests::effort::short_or_full;
 use n_and_i_tower::{Body, ForwardError, ForwardLayer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -72,7 +73,7 @@ async fn requests_for_an_unreachable_owner_share_their_retries_and_succeed_when_
         let (forward, network) = Network::attach(forward, delay);
         let mut requests = vec![spawn_request(&forward)];
         sleep(delay + SECOND / 10).await;
-        let count = if std::env::var_os("SEARCHES").is_some() { 300 } else { 30 };
+        let count = short_or_full(30, 300);
         for _ in 0..count {
             requests.push(spawn_request(&forward));
             sleep(3 * SECOND / count).await;

@@ -1,13 +1,10 @@
 //! Seeds and random numbers.
 
-/// Returns the last quarter of `count` seeds, and prints each. `SEARCHES=1` selects all of them,
-/// `SCALE=n` n times as many as that, and `SEED=n` only one.
+use crate::effort;
+
+/// Returns the seeds from 1 to `count`, and prints each. A short search gets their last quarter.
 pub fn seeds(count: u64) -> impl Iterator<Item = u64> {
-    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
-    let last = count * number("SCALE").unwrap_or(1);
-    let is_search = std::env::var("SEARCHES").is_ok_and(|value| value == "1");
-    let first = if is_search || number("SCALE").is_some() { 1 } else { last - (last - 1) / 4 };
-    let seeds = number("SEED").map_or(first..=last, |seed| seed..=seed);
+    let seeds = effort::seeds(count - (count - 1) / 4..=count, 1..=count);
     seeds.inspect(|seed| println!("SEED={seed}"))
 }
 

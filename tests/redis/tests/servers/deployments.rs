@@ -3,10 +3,11 @@
 
 use std::io::{self, Write as _};
 use std::process::Command;
+use std::thread;
 use std::time::Duration;
-use std::{env, thread};
 
 use n_and_i::boot_time;
+use n_and_i_lease_table_tests::effort::chosen_seed;
 use n_and_i_test_support::{Port, Process, Processes, RedisServer, eventually, unique_name};
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
@@ -271,8 +272,7 @@ impl Group {
 #[test]
 #[ignore = "real fault scenario"]
 fn no_task_has_two_workers_whatever_happens_to_a_deployment() {
-    let seed = env::var("SEED").ok().map(|seed| seed.parse().expect("SEED is a number"));
-    let seed = seed.unwrap_or_else(rand::random);
+    let seed = chosen_seed().unwrap_or_else(rand::random);
     println!("SEED={seed}");
     let random = &mut Xoshiro256PlusPlus::seed_from_u64(seed);
     for partitions in ["0", "256"] {

@@ -3,11 +3,11 @@
 //! Where several workers take partitions at once, consumers drain at once. Otherwise the order in
 //! which drains end decides who gets what, as `docs/internals/partitions-protocol.md` says.
 
+use n_and_i_lease_table_tests::effort::short_or_full;
 use n_and_i_lease_table_tests::world::{INTERVAL, Random, Size, World, seeds};
 use n_and_i_lease_table_tests::{assert_skew_at_most, settle, together};
 
 use super::Subject;
-use crate::effort::short_or_full;
 
 /// The seed of the tests that need only one.
 const SEED: u64 = 1;

@@ -2,12 +2,13 @@
 
 use std::fmt::Write as _;
 
+use n_and_i_lease_table_tests::effort::{chosen_seed, number, scaled};
+
 use super::case::{Case, Demand, Event, Style};
 use super::generate::{RECURS_UNTIL, generate, generate_recurring};
 use super::site::Second;
 use super::{HOUR, MINUTE, Run, simulate};
 use crate::clock::to_f64;
-use crate::tests::search::variable;
 
 /// By how many percentage points balancing may serve less than sharing by count.
 const TOLERANCE: f64 = 10.0;
@@ -186,13 +187,13 @@ fn every_worker_gets_work_again_after_hours_of_recurring_faults() {
 /// Checks generated cases. `CASES` overrides their number, and `FIRST_SEED` sets the start. `SEED`
 /// prints the history of one case instead.
 fn search(cases: u64, generate: fn(u64) -> Case, check: fn(&Comparison) -> Result<(), String>) {
-    if let Some(seed) = variable("SEED") {
+    if let Some(seed) = chosen_seed() {
         let comparison = Comparison::of(generate(seed));
         println!("{}", comparison.describe());
         return assert_eq!(check(&comparison), Ok(()), "SEED={seed}");
     }
-    let first = variable("FIRST_SEED").unwrap_or(1);
-    let seeds = first..first + variable("CASES").unwrap_or(cases);
+    let first = number("FIRST_SEED").unwrap_or(1);
+    let seeds = first..first + number("CASES").unwrap_or(scaled(cases));
     let mut failures = 0;
     let mut gains = Vec::new();
     for seed in seeds.clone() {

@@ -1,9 +1,11 @@
 //! The tests that run the stack simulation with HTTP requests over many seeds.
 
+use n_and_i_lease_table_tests::effort::seeds;
+
 use super::network::{Defect, SharedNetwork};
 use crate::random::Random;
 use crate::tests::ledger::SharedLedger;
-use crate::tests::search::{search, seeds};
+use crate::tests::search::search;
 use crate::tests::{Run, simulate_on};
 
 fn simulate(seed: u64, trace: bool, defect: Option<Defect>) -> Run {
@@ -52,7 +54,7 @@ fn each_injected_network_defect_causes_its_expected_violation() {
 #[test]
 #[ignore = "long run in virtual time"]
 fn a_seed_determines_the_run() {
-    for seed in seeds(3, 1..=3) {
+    for seed in seeds(3..=3, 1..=3) {
         assert!(simulate(seed, true, None) == simulate(seed, true, None), "SEED={seed}");
     }
 }

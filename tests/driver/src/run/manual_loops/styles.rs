@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
 use futures_util::StreamExt;
+use n_and_i_lease_table_tests::effort::short_or_full;
 use n_and_i_test_support::paused::{pairs, partitions, pass};
 use n_and_i_test_support::{Ledger, Log, Server, Sharing, Tenure};
 use n_and_i_tokio::{Config, Lease, Peers};
@@ -12,7 +13,6 @@ use tokio::time::Instant;
 
 use super::{STILL_HELD, join_with_hand_offs};
 use crate::fixtures::spawn::spawn_boxed;
-use crate::fixtures::sweep::short_or_full;
 
 const TASKS: i32 = 12;
 

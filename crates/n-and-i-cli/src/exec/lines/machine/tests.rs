@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use n_and_i_lease_table_tests::effort::{chosen_seed, seeds};
 use rand::{RngExt as _, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
@@ -185,10 +186,9 @@ impl World {
 
 #[test]
 fn partitions_stay_exclusive_in_random_histories() {
-    let chosen = std::env::var("SEED").ok().map(|seed| seed.parse().expect("SEED is a number"));
     let mut kills = 0;
     let mut acknowledgements = 0;
-    for seed in chosen.map_or(1..=200, |seed| seed..=seed) {
+    for seed in seeds(1..=200, 1..=200) {
         println!("SEED={seed}");
         let mut world = World::new();
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
@@ -206,7 +206,8 @@ fn partitions_stay_exclusive_in_random_histories() {
         world.settle();
         assert_eq!((world.leases.len(), world.machine.deadline()), (0, NEVER));
     }
-    assert!(chosen.is_some() || kills.min(acknowledgements) > 500, "{kills} {acknowledgements}");
+    let is_replay = chosen_seed().is_some();
+    assert!(is_replay || kills.min(acknowledgements) > 500, "{kills} {acknowledgements}");
 }
 
 #[test]

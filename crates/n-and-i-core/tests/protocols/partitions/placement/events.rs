@@ -4,9 +4,9 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use n_and_i_core::partitions::placement::{ByCount, Cause, Diagnostic, MAX_PARTITIONS};
+use n_and_i_lease_table_tests::effort::short_or_full;
 
 use super::group::{BY_COUNT, Group, Tally};
-use crate::effort::short_or_full;
 
 /// Ten workers and 251 partitions, of which the k-th heaviest has a load of 1 / (k + 5).
 fn skewed(weight: u32, variant: u32) -> Group {

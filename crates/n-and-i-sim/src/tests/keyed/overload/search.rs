@@ -1,8 +1,10 @@
 //! The tests that run the overload simulation over many seeds.
 
+use n_and_i_lease_table_tests::effort::seeds;
+
 use super::case::{Case, Trigger};
 use super::simulate;
-use crate::tests::search::{search, seeds};
+use crate::tests::search::search;
 
 #[test]
 fn the_service_recovers_from_every_overload_trigger() {
@@ -49,7 +51,7 @@ fn each_overload_trigger_causes_an_outage_in_a_service_without_overload_protecti
 #[test]
 #[ignore = "long run in virtual time"]
 fn a_seed_determines_the_run() {
-    for seed in seeds(2, 1..=2) {
+    for seed in seeds(2..=2, 1..=2) {
         let case = Case::generate(seed);
         assert!(simulate(&case) == simulate(&case), "SEED={seed}");
     }
