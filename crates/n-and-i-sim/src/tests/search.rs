@@ -2,7 +2,9 @@
 
 use std::ops::RangeInclusive;
 
-use n_and_i_lease_table_tests::effort::{chosen_seed, number, scaled, seeds, short_or_full};
+use n_and_i_lease_table_tests::effort::{
+    chosen_seed, medium_or_full, number, scaled, seeds, short_or_full,
+};
 
 use super::ledger::{Coverage, SharedLedger, WORKER_INTERVALS};
 use super::release::OPERATIONS;
@@ -27,6 +29,16 @@ pub(super) fn search(
     full_length: u64,
     simulate: impl Fn(u64, bool) -> Run,
 ) -> Option<Coverage> {
+    search_until(short_seeds, full_length, |_| false, simulate)
+}
+
+/// Like [`search`], but a medium search ends as soon as its coverage `is_enough`.
+fn search_until(
+    short_seeds: RangeInclusive<u64>,
+    full_length: u64,
+    is_enough: impl Fn(&Coverage) -> bool,
+    simulate: impl Fn(u64, bool) -> Run,
+) -> Option<Coverage> {
     if let Some(seed) = chosen_seed() {
         let run = simulate(seed, true);
         println!("{}", run.trace);
@@ -42,6 +54,7 @@ pub(super) fn search(
         }
         return None;
     }
+    let may_end_early = medium_or_full(length.is_none(), false);
     let length = length.unwrap_or(scaled(full_length));
     let mut coverage = Coverage::new();
     let mut failures = Vec::new();
@@ -54,6 +67,9 @@ pub(super) fn search(
             *coverage.entry(name).or_default() += count;
         }
         seed += 1;
+        if may_end_early && is_enough(&coverage) {
+            break;
+        }
     }
     println!("seeds {first}..{seed}: {coverage:?}");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
@@ -62,8 +78,6 @@ pub(super) fn search(
 
 #[test]
 fn generated_services_keep_the_guarantees() {
-    // A move for failure is rare, and a search of half this length can miss it.
-    let Some(coverage) = search(1..=1, 500_000, simulate) else { return };
     let faults = Fault::ALL.iter().map(|fault| fault.as_str());
     let operations = OPERATIONS.iter().map(|(name, _)| *name);
     let events = [
@@ -102,9 +116,19 @@ fn generated_services_keep_the_guarantees() {
         "plans after a move for load",
         "plans after a move for failure",
     ];
-    for name in faults.chain(operations).chain(ACTS.iter().map(|(name, _)| *name)).chain(events) {
-        assert!(coverage.get(name) > Some(&0), "the search never reached {name:?}");
-    }
+    let acts = ACTS.iter().map(|(name, _)| *name);
+    let names: Vec<_> = faults.chain(operations).chain(acts).chain(events).collect();
+    let unreached = |coverage: &Coverage| -> Vec<_> {
+        names.iter().copied().filter(|&name| coverage.get(name) <= Some(&0)).collect()
+    };
+    // A move for failure and a late save each occur in only one seed of fifty, and any change of the
+    // driver can shift those seeds. So a medium search goes on while it has missed an event.
+    let is_enough = |coverage: &Coverage| {
+        coverage.get(WORKER_INTERVALS) >= Some(&200_000) && unreached(coverage).is_empty()
+    };
+    let Some(coverage) = search_until(1..=1, 500_000, is_enough, simulate) else { return };
+    let unreached = unreached(&coverage);
+    assert!(unreached.is_empty(), "the search never reached {unreached:?}");
 }
 
 /// Runs one seed, in which every process has the spawning loop.

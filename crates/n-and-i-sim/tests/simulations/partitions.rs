@@ -10,17 +10,25 @@ use n_and_i_sim::{Fault, Faults, Outcome, Plan, Scenario};
 
 use crate::support;
 
-/// By pairs and by partitions, the mean over some runs.
-fn both(scenario: &Scenario, figure: fn(&Outcome) -> Option<f64>) -> [f64; 2] {
+/// Returns the outcomes of some seeds, by pairs and by partitions.
+fn run_both(scenario: &Scenario) -> [Vec<Outcome>; 2] {
     [None, Some(256)].map(|partitions| {
         let scenario = scenario.clone().with_partitions(partitions);
-        let figures = support::seeds(5).map(|seed| {
+        let outcomes = support::costly_seeds(5).map(|seed| {
             let outcome = scenario.run(seed);
             assert_eq!(outcome.violation, None, "{partitions:?}, SEED={seed}");
-            figure(&outcome).expect("there was such a thing")
+            outcome
         });
-        let figures: Vec<_> = figures.collect();
-        figures.iter().sum::<f64>() / f64::from(u32::try_from(figures.len()).unwrap())
+        outcomes.collect()
+    })
+}
+
+/// Returns the mean of a figure, by pairs and by partitions.
+fn means(both: &[Vec<Outcome>; 2], figure: fn(&Outcome) -> Option<f64>) -> [f64; 2] {
+    both.each_ref().map(|outcomes| {
+        let sum: Option<f64> = outcomes.iter().map(figure).sum();
+        let count = f64::from(u32::try_from(outcomes.len()).unwrap());
+        sum.expect("every run must have this figure") / count
     })
 }
 
@@ -35,9 +43,10 @@ fn partitions_stay_mostly_served_in_a_rolling_restart_without_hand_offs() {
     for (workers, mean, least) in [(10, 0.85, 0.7), (30, 0.95, 0.85)] {
         let intervals_apart = 4.0;
         let scenario = planned(workers, Plan::RollingRestart, intervals_apart).with_standby(0.0);
-        let [pairs, partitions] = both(&scenario, |outcome| Some(outcome.served_mean));
+        let both = run_both(&scenario);
+        let [pairs, partitions] = means(&both, |outcome| Some(outcome.served_mean));
         assert!((0.45..0.75).contains(&pairs) && partitions >= mean, "{pairs}, {partitions}");
-        let [pairs, partitions] = both(&scenario, |outcome| Some(outcome.served_min));
+        let [pairs, partitions] = means(&both, |outcome| Some(outcome.served_min));
         assert!(pairs < 0.1 && partitions > least, "{pairs}, {partitions}");
     }
 }
@@ -46,10 +55,10 @@ fn partitions_stay_mostly_served_in_a_rolling_restart_without_hand_offs() {
 fn a_join_or_a_leave_loses_less_work_with_partitions_than_with_pairs() {
     for (workers, join, leave) in [(10, 0.13, 0.45), (30, 0.06, 0.2)] {
         let intervals_apart = 10.0;
-        let scenario = planned(workers, Plan::JoinAndLeave, intervals_apart);
-        let [pairs, partitions] = both(&scenario, |outcome| outcome.lost_per_join);
+        let both = run_both(&planned(workers, Plan::JoinAndLeave, intervals_apart));
+        let [pairs, partitions] = means(&both, |outcome| outcome.lost_per_join);
         assert!((0.85..1.1).contains(&pairs) && partitions <= join, "{pairs}, {partitions}");
-        let [pairs, partitions] = both(&scenario, |outcome| outcome.lost_per_leave);
+        let [pairs, partitions] = means(&both, |outcome| outcome.lost_per_leave);
         assert!((1.0..1.6).contains(&pairs) && partitions < leave, "{pairs}, {partitions}");
     }
 }
@@ -59,7 +68,7 @@ fn a_lost_answer_pauses_no_work() {
     let faults = Faults::none().with(Fault::LostReply, 0.01);
     // One storm from the first settling to the end.
     let scenario = Scenario::new(10, faults).with_weather(1_000, 14).with_intervals(1_000);
-    let [pairs, partitions] = both(&scenario, |outcome| Some(outcome.served_mean));
+    let [pairs, partitions] = means(&run_both(&scenario), |outcome| Some(outcome.served_mean));
     assert!(pairs > 0.999 && partitions > 0.999, "{pairs}, {partitions}");
 }
 

@@ -1,6 +1,6 @@
 //! The tests that run the overload simulation over many seeds.
 
-use n_and_i_lease_table_tests::effort::seeds;
+use n_and_i_lease_table_tests::effort::{medium_or_full, seeds};
 
 use super::case::{Case, Trigger};
 use super::simulate;
@@ -8,7 +8,8 @@ use crate::tests::search::search;
 
 #[test]
 fn the_service_recovers_from_every_overload_trigger() {
-    let Some(coverage) = search(2..=2, 10_000, |seed, _| simulate(&Case::generate(seed))) else {
+    let length = medium_or_full(3_000, 10_000);
+    let Some(coverage) = search(2..=2, length, |seed, _| simulate(&Case::generate(seed))) else {
         return;
     };
     let events = [
