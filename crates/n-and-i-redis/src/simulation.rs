@@ -28,10 +28,10 @@ mod worker;
 mod world;
 
 use std::collections::BTreeMap;
-use std::env;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use n_and_i_lease_table_tests::effort::{medium_or_full, seeds};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
@@ -66,15 +66,12 @@ async fn run(case: Case) -> Result<History, Failure> {
     Ok(std::mem::take(&mut *world.history()))
 }
 
-/// Runs 50 cases. `SEARCHES=1` runs 2,000, `SCALE=n` n times as many as that, and `SEED=n` only one.
+/// Runs 50 cases in a short search, 700 in a medium one, and 2,000 in a full one.
 #[test]
 fn workers_follow_the_sentinels_together_and_are_not_disturbed_without_a_cause() {
-    let number = |name| env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
-    let usual = if number("SEARCHES") == Some(1) { 2_000 } else { 50 };
-    let count = number("SCALE").map_or(usual, |scale| scale * 2_000);
     let mut failed_seeds = BTreeMap::<_, Vec<_>>::new();
     let mut first_trace = None;
-    for seed in number("SEED").map_or(0..count, |seed| seed..seed + 1) {
+    for seed in seeds(0..=49, 0..=medium_or_full(699, 1_999)) {
         // This names the case if it panics.
         println!("SEED={seed}");
         if let Err(Failure { property, trace }) = run(Case::generate(seed)) {

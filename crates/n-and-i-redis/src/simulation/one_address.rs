@@ -121,18 +121,33 @@ async fn one_attempt_suffices_although_the_redials_together_exceed_the_time_limi
     assert!(u128::from(world.now()) > crate::runtime::STEP_TIMEOUT.as_millis());
 }
 
-/// The link breaks between `REMOVE` and `MONITOR`, and every third connection then fails or hangs.
-/// The old primary grants the worker's requests until a new link has seen the turn.
-#[test]
-fn redials_do_not_delay_leaving_after_a_move_to_a_server_without_a_replica() {
+/// Moves the sentinels to a server without a replica, while the last sentinel has a fault. Returns
+/// for how long after `MONITOR` the old primary has granted the requests of a worker whose
+/// connections lead to these sentinels.
+fn stay_after_move(condition: Condition, turns: [usize; 3]) -> u64 {
     const GAP: u64 = 6_000;
-    // A link retries after an interval, but gives up on a frozen sentinel only after four.
-    for (condition, limit) in [(Condition::Down, 10_000), (Condition::Frozen, 25_000)] {
-        let case = Case::plain(Event::Move, [Worker::plain(OneAddress(vec![0, 1, 2]))]);
-        let history =
-            check(with_fault(Host::Sentinel(2), condition, Case { gaps: [GAP; 3], ..case }));
-        let last = history.requests.iter().rfind(|request| request.outcome == Ok(Server::Old));
-        let stay = last.unwrap().sent.saturating_sub(EVENT + GAP);
+    let case = Case::plain(Event::Move, [Worker::plain(OneAddress(turns.into()))]);
+    let case =
+        with_fault(Host::Sentinel(LAST_SENTINEL), condition, Case { gaps: [GAP; 3], ..case });
+    let history = check(case);
+    let last = history.requests.iter().rfind(|request| request.outcome == Ok(Server::Old));
+    last.unwrap().sent.saturating_sub(EVENT + GAP)
+}
+
+/// A link retries after an interval, but gives up on a frozen sentinel only after four.
+#[test]
+fn a_link_that_has_seen_its_sentinel_forget_the_primary_does_not_redial() {
+    for (condition, limit) in [(Condition::Down, 10_000), (Condition::Frozen, 20_000)] {
+        let stay = stay_after_move(condition, [0, 1, LAST_SENTINEL]);
+        assert!(stay < limit, "{condition:?}: the worker has stayed for {stay} ms");
+    }
+}
+
+/// The worker's link is to the faulty sentinel, and every third redial leads there too.
+#[test]
+fn a_dead_or_frozen_sentinel_does_not_end_the_redials_of_a_link() {
+    for (condition, limit) in [(Condition::Down, 10_000), (Condition::Frozen, 40_000)] {
+        let stay = stay_after_move(condition, [0, LAST_SENTINEL, 1]);
         assert!(stay < limit, "{condition:?}: the worker has stayed for {stay} ms");
     }
 }
