@@ -6,8 +6,8 @@
 //! sentinel knows no replica, we *redial*: we close the connection and open another, which may lead
 //! to a sentinel that knows one.
 //!
-//! Only an answer causes a redial. A connection that fails or times out never makes us use the
-//! stray's answer, or a process that is short of CPU would follow the stray.
+//! Only an answer uses up a redial. A connection that fails or times out is no reason to use an
+//! earlier answer, or a process that is short of CPU would follow the stray.
 //!
 //! These signs of a stray do not work:
 //!
