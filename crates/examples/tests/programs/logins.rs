@@ -71,7 +71,7 @@ async fn tasks_that_return_after_a_long_connection_log_in_at_the_limited_rate() 
     let connect_once = async move |account: Task<i64, ()>| {
         record_login();
         match restart_of_server.checked_duration_since(Instant::now()) {
-            Some(session) => _ = account.pause(session).await,
+            Some(session) => account.pause(session).await,
             None => account.ended().await,
         }
         Ok::<_, Infallible>(())
