@@ -143,11 +143,13 @@ fn a_link_that_has_seen_its_sentinel_forget_the_primary_does_not_redial() {
     }
 }
 
-/// The worker's link is to the dead sentinel, and every third redial leads there too.
+/// The worker's link is to the faulty sentinel, and every third redial leads there too.
 #[test]
-fn a_dead_sentinel_does_not_end_the_redials_of_a_link() {
-    let stay = stay_after_move(Condition::Down, [0, LAST_SENTINEL, 1]);
-    assert!(stay < 10_000, "the worker has stayed for {stay} ms");
+fn a_dead_or_frozen_sentinel_does_not_hold_up_the_redials_of_a_link() {
+    for (condition, limit) in [(Condition::Down, 10_000), (Condition::Frozen, 40_000)] {
+        let stay = stay_after_move(condition, [0, LAST_SENTINEL, 1]);
+        assert!(stay < limit, "{condition:?}: the worker has stayed for {stay} ms");
+    }
 }
 
 /// The worker's link breaks in the restart, and reconnects while only the stray answers at once.
