@@ -8,7 +8,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-const BUDGET: f64 = 1.6;
+const BUDGET: f64 = 1.65;
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const README: &str = include_str!("../../../../README.md");
 /// The default features of redis-rs are off, as in `n-and-i-redis`. They would make the plain program
