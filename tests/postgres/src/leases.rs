@@ -9,9 +9,9 @@ use n_and_i::{Config, Group, LeaseStore as _, ServerTime};
 use n_and_i_core::partitions::{
     Answer, Note, Notes, Phase, Request, Table, Terms, ViewReply, ViewRequest, ViewVersion,
 };
-use n_and_i_lease_table_tests::histories;
-use n_and_i_lease_table_tests::world::{self, Random, Store, World, seeds};
-use n_and_i_lease_table_tests::{arbitrary, store_tests};
+use n_and_i_core_support::histories;
+use n_and_i_core_support::world::{self, Random, Store, World, seeds};
+use n_and_i_core_support::{arbitrary, store_tests};
 use n_and_i_postgres::PostgresRegistry;
 use n_and_i_test_support::advice_request;
 use sqlx::{Connection as _, PgConnection, PgPool};

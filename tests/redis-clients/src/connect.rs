@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use libtest_mimic::Trial;
 use n_and_i::{Config, PairStore, Request, Stamp};
+use n_and_i_core_support::damage::reveals;
 use n_and_i_fred::FredRegistry;
-use n_and_i_lease_table_tests::damage::reveals;
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::Log;
 use tracing::instrument::WithSubscriber;

@@ -114,7 +114,7 @@ impl LoadReports {
 
 #[cfg(test)]
 mod tests {
-    use n_and_i_lease_table_tests::damage::search;
+    use n_and_i_core_support::damage::search;
     use n_and_i_test_support::paused::{join, partitions};
     use n_and_i_test_support::{Log, Server};
     use tracing::Level;

@@ -9,7 +9,7 @@ mod sentinels;
 
 use std::time::Duration;
 
-use n_and_i_lease_table_tests::damage::assert_hides_password;
+use n_and_i_core_support::damage::assert_hides_password;
 use n_and_i_test_support::{FaultProxy, RedisServer, TestDatabase, eventually};
 use rustix::process::{Pid, test_kill_process};
 

@@ -1,6 +1,6 @@
 //! Simulations: tables, objects, and what ends with which exit code.
 
-use n_and_i_lease_table_tests::effort::short_or_full;
+use n_and_i_core_support::effort::short_or_full;
 use serde_json::Value;
 
 use crate::child::{Program, json};

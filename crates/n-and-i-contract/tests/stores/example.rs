@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use n_and_i::{Config, PairStore, RegistrationError, Request, Stamp};
 use n_and_i_contract::Contract;
-use n_and_i_lease_table_tests::damage::reveals;
+use n_and_i_core_support::damage::reveals;
 use n_and_i_test_support::{FaultProxy, Port, RedisServer};
 use n_and_i_tokio::Tokio;
 

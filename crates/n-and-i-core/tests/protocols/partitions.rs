@@ -27,12 +27,12 @@ mod worker;
 
 use std::time::Duration;
 
-use n_and_i_lease_table_tests::effort::short_or_full;
-use n_and_i_lease_table_tests::world::{Faults, INTERVAL, Size, World, seeds};
+use n_and_i_core_support::effort::short_or_full;
+use n_and_i_core_support::world::{Faults, INTERVAL, Size, World, seeds};
 
 type Subject = Option<n_and_i_core::partitions::Table>;
 
-n_and_i_lease_table_tests::store_tests!(Subject);
+n_and_i_core_support::store_tests!(Subject);
 
 /// Runs random groups under faults, and checks that they recover. `is_sure` says whether the
 /// registry detects data loss.
@@ -94,7 +94,7 @@ fn no_partition_has_two_owners_if_workers_start_with_different_group_settings() 
 
 #[test]
 fn an_eviction_reaches_every_worker_of_a_large_group() {
-    n_and_i_lease_table_tests::evict_in_batches::<Subject>();
+    n_and_i_core_support::evict_in_batches::<Subject>();
 }
 
 /// The outages are in seconds at an interval of 5 s, the unit that the documentation uses.

@@ -1,6 +1,6 @@
 //! The URLs of servers and of sentinels, damaged or with an unescaped password.
 
-use n_and_i_lease_table_tests::damage::{assert_hides_password, reveals, search};
+use n_and_i_core_support::damage::{assert_hides_password, reveals, search};
 use n_and_i_redis::Locator;
 
 /// Each URL's text before its password, and after the `@`.

@@ -6,7 +6,7 @@ use std::io;
 use std::iter::successors;
 
 use n_and_i::{BoxError, RegistrationError};
-use n_and_i_lease_table_tests::damage::reveals;
+use n_and_i_core_support::damage::reveals;
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::RedisServer;
 use redis::RedisError;

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use n_and_i_lease_table_tests::effort::{
+use n_and_i_core_support::effort::{
     chosen_seed, medium_or_full, number, scaled, seeds, short_or_full,
 };
 

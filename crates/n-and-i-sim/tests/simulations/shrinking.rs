@@ -1,7 +1,7 @@
 //! Property tests over faults: `PROPTEST_RNG_SEED=n` tries other cases. A failure prints its case.
 #![cfg(feature = "proptest")]
 
-use n_and_i_lease_table_tests::effort::short_or_full;
+use n_and_i_core_support::effort::short_or_full;
 use n_and_i_sim::{Fault, Faults, Scenario, Violation, any_faults};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed, TestError, TestRunner};

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use n_and_i_lease_table_tests::effort::{self, medium_or_full};
+use n_and_i_core_support::effort::{self, medium_or_full};
 
 /// Returns the seeds from 1 to `count`. A short search gets the first fortieth, and at least one.
 pub(crate) fn seeds(count: u64) -> RangeInclusive<u64> {

@@ -11,7 +11,7 @@ use axum::routing::{any, post};
 use futures_util::FutureExt;
 use http::{Request, StatusCode};
 use n_and_i::{KeyedState, MemoryStorage};
-use n_and_i_lease_table_tests::damage::search;
+use n_and_i_core_support::damage::search;
 use n_and_i_tower::{Body, ForwardLayer, key_after, state_response};
 use tower::ServiceExt;
 

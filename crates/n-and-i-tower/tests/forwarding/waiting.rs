@@ -12,7 +12,7 @@ use futures_util::{StreamExt, stream};
 use http::{HeaderMap, Request, Response, Version};
 use http_body::Frame;
 use http_body_util::{BodyExt, Channel, StreamBody};
-use n_and_i_lease_table_tests::effort::short_or_full;
+use n_and_i_core_support::effort::short_or_full;
 use n_and_i_tower::{Body, ForwardError, ForwardLayer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use n_and_i::{Config, ConfigError, MemoryRegistry, Moved, Registry};
-use n_and_i_lease_table_tests::damage::reveals;
+use n_and_i_core_support::damage::reveals;
 
 const SECOND: Duration = Duration::from_secs(1);
 const PASSWORD: &str = "hunter2";

@@ -4,7 +4,7 @@ use std::future::ready;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use n_and_i_lease_table_tests::damage::reveals;
+use n_and_i_core_support::damage::reveals;
 use n_and_i_postgres::PostgresRegistry;
 use n_and_i_test_support::{Log, PostgresServer};
 use sqlx::PgPool;

@@ -8,7 +8,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
-use n_and_i_lease_table_tests::damage::reveals;
+use n_and_i_core_support::damage::reveals;
 use n_and_i_postgres::{UrlError, parse_url, server_address};
 use n_and_i_test_support::{Log, command_for, isolate};
 use sqlx::ConnectOptions;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use n_and_i::Storage;
-use n_and_i_lease_table_tests::damage::reveals;
+use n_and_i_core_support::damage::reveals;
 use n_and_i_postgres::PostgresStorage;
 use n_and_i_test_support::Log;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 //! URLs that a service shares with other drivers.
 
-use n_and_i_lease_table_tests::damage::reveals;
+use n_and_i_core_support::damage::reveals;
 use n_and_i_postgres::{
     ConnectError, DatabaseUrl, PostgresRegistry, PostgresStorage, UrlError, parse_url,
 };

@@ -5,7 +5,7 @@ use std::iter::successors;
 
 use n_and_i::partitions::ViewRequest;
 use n_and_i::{RegistrationError, Storage as _};
-use n_and_i_lease_table_tests::damage::reveals;
+use n_and_i_core_support::damage::reveals;
 use n_and_i_postgres::{PostgresRegistry, PostgresStorage};
 use n_and_i_test_support::{FailsAt, Log, eventually_async, failing_pooler};
 use sqlx::error::DatabaseError;

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use n_and_i::boot_time;
-use n_and_i_lease_table_tests::effort::chosen_seed;
+use n_and_i_core_support::effort::chosen_seed;
 use n_and_i_test_support::{Port, Process, Processes, RedisServer, eventually, unique_name};
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};

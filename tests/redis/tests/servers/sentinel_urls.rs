@@ -1,6 +1,6 @@
 //! URLs of sentinels: their credentials, and the mistakes that `RedisRegistry::connect` names.
 
-use n_and_i_lease_table_tests::damage::reveals;
+use n_and_i_core_support::damage::reveals;
 use n_and_i_redis::{ConnectError, Locator, RedisRegistry};
 use n_and_i_test_support::{RedisServer, Sentinel};
 

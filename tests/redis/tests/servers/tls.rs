@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_lite::future::block_on;
 use n_and_i::{Config, RegistrationError};
-use n_and_i_lease_table_tests::damage::reveals;
+use n_and_i_core_support::damage::reveals;
 use n_and_i_redis::{ConnectError, Locator, RedisRegistry};
 use n_and_i_test_support::{
     FaultProxy, Group, Log, Port, RedisCluster, RedisServer, Sentinel, eventually_async,

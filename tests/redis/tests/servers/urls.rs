@@ -1,6 +1,6 @@
 //! URLs that do not mean what their author thinks. `tests/redis-clients` tests their parameters.
 
-use n_and_i_lease_table_tests::damage::reveals;
+use n_and_i_core_support::damage::reveals;
 use n_and_i_redis::{ConnectError, Locator, RedisRegistry};
 use n_and_i_test_support::{Log, Port, RedisServer, eventually_async};
 

@@ -84,7 +84,7 @@ fn objects(line: &[u8]) -> Option<Vec<(Value, &[u8])>> {
 
 #[cfg(test)]
 mod tests {
-    use n_and_i_lease_table_tests::damage::search;
+    use n_and_i_core_support::damage::search;
 
     use super::super::messages::EXAMPLE;
     use super::*;

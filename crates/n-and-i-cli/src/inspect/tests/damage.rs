@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use n_and_i::partitions::{ViewReply, ViewRequest};
 use n_and_i::scripts::{ViewExchange, answer_numbers};
-use n_and_i_lease_table_tests::damage::samples::REDIS_VIEW;
-use n_and_i_lease_table_tests::damage::search;
+use n_and_i_core_support::damage::samples::REDIS_VIEW;
+use n_and_i_core_support::damage::search;
 
 use crate::inspect::analyzer::{Analyzer, trial_config};
 use crate::inspect::pairs::counters::Guard;

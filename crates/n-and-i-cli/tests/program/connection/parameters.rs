@@ -1,6 +1,6 @@
 //! Parameters of a URL that other clients honour, and ours do not.
 
-use n_and_i_lease_table_tests::damage::reveals;
+use n_and_i_core_support::damage::reveals;
 use n_and_i_test_support::RedisServer;
 
 use super::{run, worker};

@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use n_and_i_lease_table_tests::damage::reveals;
+use n_and_i_core_support::damage::reveals;
 use n_and_i_test_support::{FaultProxy, RedisServer, TestDatabase, eventually};
 use rustix::process::Signal;
 

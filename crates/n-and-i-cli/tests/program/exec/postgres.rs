@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use n_and_i::Config;
-use n_and_i_lease_table_tests::damage::reveals;
+use n_and_i_core_support::damage::reveals;
 use n_and_i_postgres::PostgresRegistry;
 use n_and_i_test_support::{PostgresServer, eventually};
 use rustix::process::Signal;

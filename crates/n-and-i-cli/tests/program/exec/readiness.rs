@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use n_and_i_lease_table_tests::damage::reveals;
+use n_and_i_core_support::damage::reveals;
 use n_and_i_test_support::{Port, RedisServer, eventually};
 use rustix::process::Signal;
 

@@ -3,7 +3,7 @@
 use alloc::format;
 use alloc::string::String;
 
-use n_and_i_lease_table_tests::damage::{Damage, search};
+use n_and_i_core_support::damage::{Damage, search};
 
 use super::next::next_plan;
 use super::plan::Plan;

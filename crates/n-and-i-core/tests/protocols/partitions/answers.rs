@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use n_and_i_core::partitions::{Answer, Diagnostic, Machine, Output, Request, Says, Table, Terms};
 use n_and_i_core::{Instant, ServerTime, Timing, WorkerId};
-use n_and_i_lease_table_tests::world::{INTERVAL, terms};
+use n_and_i_core_support::world::{INTERVAL, terms};
 
 /// Runs the machine for `time`, and replies to each request with `answer`. Returns the number of
 /// requests and the machine's other outputs.

@@ -2,8 +2,8 @@
 
 use n_and_i_core::ServerTime;
 use n_and_i_core::partitions::{Answer, Notes, Request, Table, Terms, ViewReply, ViewRequest};
-use n_and_i_lease_table_tests::effort::short_or_full;
-use n_and_i_lease_table_tests::world::{Faults, INTERVAL, Order, Store, World, seeds};
+use n_and_i_core_support::effort::short_or_full;
+use n_and_i_core_support::world::{Faults, INTERVAL, Order, Store, World, seeds};
 
 /// The reference table, together with the notes that workers publish, the plan and the commands. A
 /// fault loses or rolls back both.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use n_and_i_core::partitions::{Answer, Notes, Request, Table, Terms, ViewReply, ViewRequest};
 use n_and_i_core::{ServerTime, WorkerId};
-use n_and_i_lease_table_tests::effort::short_or_full;
-use n_and_i_lease_table_tests::world::{Faults, INTERVAL, Size, Store, World, seeds};
+use n_and_i_core_support::effort::short_or_full;
+use n_and_i_core_support::world::{Faults, INTERVAL, Size, Store, World, seeds};
 
 use super::scene::Scene;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use n_and_i_core::partitions::{Diagnostic, Granted, Machine, Reason, Terms};
 use n_and_i_core::{Instant, WorkerId};
-use n_and_i_lease_table_tests::world::{INTERVAL, terms};
+use n_and_i_core_support::world::{INTERVAL, terms};
 
 use super::scene::{Scene, owned};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use n_and_i_core::partitions::{Answer, Era, PartitionSet, Request, Says, Table, Terms};
 use n_and_i_core::{ServerTime, WorkerId};
-use n_and_i_lease_table_tests::world::terms;
+use n_and_i_core_support::world::terms;
 
 const AT: ServerTime = ServerTime::from_micros(1_800_000_000_000_000);
 

@@ -9,7 +9,7 @@ use n_and_i_core::partitions::{
     View, ViewReply, ViewVersion, WorkerView,
 };
 use n_and_i_core::{Instant, ServerTime, WorkerId};
-use n_and_i_lease_table_tests::world::{INTERVAL, terms};
+use n_and_i_core_support::world::{INTERVAL, terms};
 
 const WORKER: WorkerId = WorkerId::from_u128(1 << 64);
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use n_and_i_core::WorkerId;
 use n_and_i_core::partitions::{Diagnostic, Machine, Output, Says, Table, Terms};
-use n_and_i_lease_table_tests::world::{INTERVAL, terms};
+use n_and_i_core_support::world::{INTERVAL, terms};
 
 use super::scene::{Scene, next_request};
 

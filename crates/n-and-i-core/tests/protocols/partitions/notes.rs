@@ -6,8 +6,8 @@ use n_and_i_core::partitions::{
     Table, ViewReply, ViewRequest,
 };
 use n_and_i_core::{ServerTime, WorkerId};
-use n_and_i_lease_table_tests::damage::search;
-use n_and_i_lease_table_tests::world::terms;
+use n_and_i_core_support::damage::search;
+use n_and_i_core_support::world::terms;
 
 const WORKER: WorkerId = WorkerId::from_u128(7);
 

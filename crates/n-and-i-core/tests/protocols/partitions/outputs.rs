@@ -4,7 +4,7 @@ use std::time::Duration;
 use std::{iter, mem};
 
 use n_and_i_core::partitions::{Diagnostic, Machine, Output, PartitionSet, Reason};
-use n_and_i_lease_table_tests::world::{INTERVAL, terms};
+use n_and_i_core_support::world::{INTERVAL, terms};
 
 use super::scene::{Scene, owned};
 

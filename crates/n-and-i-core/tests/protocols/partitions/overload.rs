@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use n_and_i_core::partitions::{Answer, Machine, Output, Request, Table};
 use n_and_i_core::{Instant, ServerTime, WorkerId};
-use n_and_i_lease_table_tests::world::{INTERVAL, Random, terms};
+use n_and_i_core_support::world::{INTERVAL, Random, terms};
 
 const PARTITIONS: u32 = 60;
 const TICK: Duration = Duration::from_millis(10);

@@ -7,7 +7,7 @@ mod group;
 
 use std::time::Duration;
 
-use n_and_i_lease_table_tests::world::INTERVAL;
+use n_and_i_core_support::world::INTERVAL;
 
 use group::{Group, Reads, WarmUp};
 

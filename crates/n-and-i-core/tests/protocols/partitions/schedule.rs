@@ -9,7 +9,7 @@ use n_and_i_core::partitions::{
     Answer, Diagnostic, Granted, Machine, PartitionSet, Renewed, Says, Terms, ViewVersion,
 };
 use n_and_i_core::{Instant, WorkerId};
-use n_and_i_lease_table_tests::world::{INTERVAL, terms};
+use n_and_i_core_support::world::{INTERVAL, terms};
 
 use super::scene::{Scene, owned};
 

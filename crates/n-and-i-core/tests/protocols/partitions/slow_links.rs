@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use n_and_i_lease_table_tests::world::{INTERVAL, Link, Random, World, seeds};
+use n_and_i_core_support::world::{INTERVAL, Link, Random, World, seeds};
 
 const PARTITIONS: u32 = 12;
 const STEP: Duration = Duration::from_millis(100);

@@ -3,9 +3,9 @@
 //! Where several workers take partitions at once, consumers drain at once. Otherwise the order in
 //! which drains end decides who gets what, as `docs/internals/partitions-protocol.md` says.
 
-use n_and_i_lease_table_tests::effort::short_or_full;
-use n_and_i_lease_table_tests::world::{INTERVAL, Random, Size, World, seeds};
-use n_and_i_lease_table_tests::{assert_skew_at_most, settle, together};
+use n_and_i_core_support::effort::short_or_full;
+use n_and_i_core_support::world::{INTERVAL, Random, Size, World, seeds};
+use n_and_i_core_support::{assert_skew_at_most, settle, together};
 
 use super::Subject;
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use n_and_i_lease_table_tests::effort::{chosen_seed, number, scaled};
+use n_and_i_core_support::effort::{chosen_seed, number, scaled};
 
 use super::case::{Case, Demand, Event, Style};
 use super::generate::{RECURS_UNTIL, generate, generate_recurring};

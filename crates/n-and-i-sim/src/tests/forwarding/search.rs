@@ -1,6 +1,6 @@
 //! The tests that run the stack simulation with HTTP requests over many seeds.
 
-use n_and_i_lease_table_tests::effort::seeds;
+use n_and_i_core_support::effort::seeds;
 
 use super::network::{Defect, SharedNetwork};
 use crate::random::Random;

@@ -1,6 +1,6 @@
 //! The tests that run the stack simulation with `KeyedState` over many seeds.
 
-use n_and_i_lease_table_tests::effort::seeds;
+use n_and_i_core_support::effort::seeds;
 
 use super::{Defect, SharedDatabase};
 use crate::random::Random;

@@ -4,7 +4,7 @@
 use n_and_i::scripts::{self, Call};
 use n_and_i::{ServerTime, WorkerId};
 use n_and_i_core::partitions::{Answer, Era, Request, Terms};
-use n_and_i_lease_table_tests::world::{INTERVAL, Link, Store, World, seeds};
+use n_and_i_core_support::world::{INTERVAL, Link, Store, World, seeds};
 use redis::Connection;
 
 use super::staged::Staged;

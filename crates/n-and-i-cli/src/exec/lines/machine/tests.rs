@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use n_and_i_lease_table_tests::effort::{chosen_seed, seeds};
+use n_and_i_core_support::effort::{chosen_seed, seeds};
 use rand::{RngExt as _, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 

@@ -149,7 +149,7 @@ async fn count_cluster_replicas(
 
 #[cfg(test)]
 mod tests {
-    use n_and_i_lease_table_tests::damage::search;
+    use n_and_i_core_support::damage::search;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use n_and_i_lease_table_tests::damage::reveals;
+use n_and_i_core_support::damage::reveals;
 use n_and_i_test_support::{Port, eventually};
 
 use super::example::{PYTHON, Pollers, after_file};

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use n_and_i_core::partitions::placement::{ByCount, Cause, Diagnostic, MAX_PARTITIONS};
-use n_and_i_lease_table_tests::effort::short_or_full;
+use n_and_i_core_support::effort::short_or_full;
 
 use super::group::{BY_COUNT, Group, Tally};
 

@@ -2,7 +2,7 @@
 
 use n_and_i_core::partitions::placement::{ByCount, Diagnostic, Part};
 use n_and_i_core::partitions::{Note, PartitionSet, Proposal, ViewReply, ViewRequest};
-use n_and_i_lease_table_tests::world::{Random, seeds};
+use n_and_i_core_support::world::{Random, seeds};
 
 use super::group::Group;
 

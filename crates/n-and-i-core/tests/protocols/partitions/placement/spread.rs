@@ -1,6 +1,6 @@
 //! The spread of consecutive ids in a group whose loads do not tell the partitions apart.
 
-use n_and_i_lease_table_tests::assert_skew_at_most;
+use n_and_i_core_support::assert_skew_at_most;
 
 use super::group::Group;
 

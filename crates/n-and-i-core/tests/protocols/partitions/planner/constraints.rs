@@ -2,7 +2,7 @@
 
 use n_and_i_core::partitions::placement::Load;
 use n_and_i_core::partitions::placement::planner::{Move, Partition, Reason, Worker};
-use n_and_i_lease_table_tests::world::{Random, seeds};
+use n_and_i_core_support::world::{Random, seeds};
 
 use super::group::Group;
 

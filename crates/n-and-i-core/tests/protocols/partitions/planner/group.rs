@@ -2,7 +2,7 @@
 
 use n_and_i_core::partitions::placement::Load;
 use n_and_i_core::partitions::placement::planner::{self, Outcome, Partition, Worker};
-use n_and_i_lease_table_tests::world::Random;
+use n_and_i_core_support::world::Random;
 
 #[derive(Clone, Debug)]
 pub(super) struct Group {

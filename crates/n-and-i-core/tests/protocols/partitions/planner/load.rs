@@ -1,7 +1,7 @@
 //! Smoothing and encoding of loads.
 
 use n_and_i_core::partitions::placement::Load;
-use n_and_i_lease_table_tests::world::{Random, seeds};
+use n_and_i_core_support::world::{Random, seeds};
 
 #[test]
 fn smoothed_load_halves_in_two_planning_periods_at_any_sampling_rate() {

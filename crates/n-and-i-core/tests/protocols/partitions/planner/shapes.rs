@@ -1,6 +1,6 @@
 //! Load of different shapes, minute by minute.
 
-use n_and_i_lease_table_tests::world::{Random, seeds};
+use n_and_i_core_support::world::{Random, seeds};
 
 use super::group::{Group, events, uniform, zipf};
 

@@ -1,7 +1,7 @@
 //! Each worker gets a share in proportion to its weight.
 
 use n_and_i_core::partitions::placement::planner::Reason;
-use n_and_i_lease_table_tests::world::{Random, seeds};
+use n_and_i_core_support::world::{Random, seeds};
 
 use super::group::{Group, events, uniform, zipf};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use n_and_i_core::partitions::worker::{Diagnostic, Output, Settings};
 use n_and_i_core::partitions::{Reason, Request, Terms, ViewReply, ViewRequest, Worker};
 use n_and_i_core::{Instant, ServerTime, WorkerId};
-use n_and_i_lease_table_tests::world::{INTERVAL, Random, Store, terms};
+use n_and_i_core_support::world::{INTERVAL, Random, Store, terms};
 
 use crate::partitions::balancing::WithNotes;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use n_and_i_core::partitions::worker::{Diagnostic, Miss, Purpose};
 use n_and_i_core::partitions::{PartitionSet, Phase, Terms, ViewReply, WorkerView};
-use n_and_i_lease_table_tests::world::{INTERVAL, terms};
+use n_and_i_core_support::world::{INTERVAL, terms};
 
 use reader::{Asked, PARTITIONS, Reader, expire, id};
 

@@ -1,6 +1,6 @@
 //! The tests that run the overload simulation over many seeds.
 
-use n_and_i_lease_table_tests::effort::{medium_or_full, seeds};
+use n_and_i_core_support::effort::{medium_or_full, seeds};
 
 use super::case::{Case, Trigger};
 use super::simulate;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use n_and_i_core::ServerTime;
 use n_and_i_core::partitions::worker::{Diagnostic, MAX_WAIT, Miss};
 use n_and_i_core::partitions::{PartitionSet, View, ViewReply};
-use n_and_i_lease_table_tests::world::INTERVAL;
+use n_and_i_core_support::world::INTERVAL;
 
 use super::fail_to_reach;
 use super::reader::Asked::{Changes, Version, Whole};

@@ -8,7 +8,7 @@ use n_and_i_core::partitions::{
     Answer, Note, Phase, Terms, View, ViewReply, ViewRequest, ViewVersion, Worker, WorkerView,
 };
 use n_and_i_core::{Instant, ServerTime, WorkerId};
-use n_and_i_lease_table_tests::world::{Store, terms};
+use n_and_i_core_support::world::{Store, terms};
 
 use crate::partitions::balancing::WithNotes;
 

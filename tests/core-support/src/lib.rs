@@ -1,10 +1,12 @@
-//! Tests that the core's reference table, the Redis script and the PostgreSQL function share.
+//! Test support for all packages.
 //!
-//! A store implements [`world::Store`]. It can then serve the random groups of [`world`], and run
-//! the tests of [`store_tests!`]. Those of [`arbitrary`] and [`histories`] are for a store that
-//! compares each of its answers with the reference table's. The tests of all
-//! parsers get their input from [`damage`], and the searches of all packages get their size from
+//! The tests of all parsers get their input from [`damage`], and all searches get their size from
 //! [`effort`].
+//!
+//! The other modules hold the tests that the core's reference table, the Redis script and the
+//! PostgreSQL function share. A store implements [`world::Store`]. It can then serve the random
+//! groups of [`world`], and run the tests of [`store_tests!`]. Those of [`arbitrary`] and
+//! [`histories`] are for a store that compares each of its answers with the reference table's.
 //!
 //! This crate depends only on the core, so it shares no mistake with the driver's test kit.
 #![allow(clippy::missing_panics_doc, reason = "a test wants to fail")]

@@ -1,6 +1,6 @@
 //! The check for leaked secrets finds each encoding, and nothing in harmless output.
 
-use n_and_i_lease_table_tests::damage::reveals;
+use n_and_i_core_support::damage::reveals;
 
 #[test]
 fn a_secret_is_found_as_text_and_as_numbers() {
