@@ -13,6 +13,30 @@ use std::env;
 use std::num::NonZeroU64;
 use std::ops::RangeInclusive;
 
+/// The size of a search.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Effort {
+    /// No variable is set.
+    Short,
+    /// Only `SEARCHES=1` is set.
+    Medium,
+    /// `SCALE` or `SEED` is set.
+    Full,
+}
+
+impl Effort {
+    /// Returns the size that the environment variables ask for.
+    pub fn chosen() -> Self {
+        if scale().is_some() || chosen_seed().is_some() {
+            Self::Full
+        } else if env::var_os("SEARCHES").is_some_and(|value| value == "1") {
+            Self::Medium
+        } else {
+            Self::Short
+        }
+    }
+}
+
 /// Returns the value of `SEED`.
 pub fn chosen_seed() -> Option<u64> {
     number("SEED")
@@ -22,13 +46,12 @@ pub fn chosen_seed() -> Option<u64> {
 ///
 /// The two values must not differ in what a given seed does, or `SEED` could not replay a failure.
 pub fn medium_or_full<T>(medium: T, full: T) -> T {
-    if scale().is_some() || chosen_seed().is_some() { full } else { medium }
+    if Effort::chosen() == Effort::Full { full } else { medium }
 }
 
 /// Returns `short` unless `SEARCHES=1`, `SCALE` or `SEED` is set.
 pub fn short_or_full<T>(short: T, full: T) -> T {
-    let is_search = env::var_os("SEARCHES").is_some_and(|value| value == "1");
-    if is_search { full } else { medium_or_full(short, full) }
+    if Effort::chosen() == Effort::Short { short } else { full }
 }
 
 /// Multiplies a number of seeds or cases by `SCALE`.

@@ -2,9 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use n_and_i_core_support::effort::{
-    chosen_seed, medium_or_full, number, scaled, seeds, short_or_full,
-};
+use n_and_i_core_support::effort::{Effort, chosen_seed, number, scaled, seeds};
 
 use super::ledger::{Coverage, SharedLedger, WORKER_INTERVALS};
 use super::release::OPERATIONS;
@@ -47,14 +45,14 @@ fn search_until(
     }
     let length = number("WORKER_INTERVALS");
     let first = number("FIRST_SEED");
-    let is_short = short_or_full(true, false);
-    if is_short && length.is_none() && first.is_none() {
+    let effort = Effort::chosen();
+    if effort == Effort::Short && length.is_none() && first.is_none() {
         for seed in short_seeds {
             assert_eq!(simulate(seed, false).violation, None, "SEED={seed}");
         }
         return None;
     }
-    let may_end_early = medium_or_full(length.is_none(), false);
+    let may_end_early = effort != Effort::Full && length.is_none();
     let length = length.unwrap_or(scaled(full_length));
     let mut coverage = Coverage::new();
     let mut failures = Vec::new();
