@@ -45,6 +45,19 @@ async fn assert_answers(mount: fn(Router) -> Router, path: &str, expected: &str)
     }
 }
 
+/// Serves the plain routes on an owner, and those that `mount` returns on another replica. Returns
+/// that replica's answer for `path`.
+async fn ask_other(mount: fn(Router) -> Router, path: &str) -> String {
+    let group = Group::new();
+    let (listener, owner) = listen().await;
+    serve(listener, rooms(&group.owner(&owner).await, "owner"));
+    let (listener, other) = listen().await;
+    serve(listener, mount(rooms(&group.bystander(), "other")));
+    let _clock = PacedClock::start();
+    let response = client().get(format!("http://{other}{path}").parse().unwrap()).await;
+    status_and_text(response.unwrap()).await.1
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_request_reaches_the_owners_nested_route_with_its_query() {
     let mount = |rooms| Router::new().nest("/api", rooms);
@@ -74,14 +87,7 @@ async fn a_nested_handler_can_call_another_uri_with_its_own_head_if_it_removes_t
         };
         rooms.nest("/api", Router::new().route("/lobby", get(lobby)))
     };
-    let group = Group::new();
-    let (listener, owner) = listen().await;
-    serve(listener, rooms(&group.owner(&owner).await, "owner"));
-    let (listener, other) = listen().await;
-    serve(listener, mount(rooms(&group.bystander(), "other")));
-    let _clock = PacedClock::start();
-    let response = client().get(format!("http://{other}/api/lobby").parse().unwrap()).await;
-    assert_eq!(status_and_text(response.unwrap()).await.1, "owner /rooms/7 /rooms/7");
+    assert_eq!(ask_other(mount, "/api/lobby").await, "owner /rooms/7 /rooms/7");
 }
 
 /// The owner's own path shows which URI was sent to it.
@@ -94,13 +100,5 @@ async fn outside_a_nested_router_the_layer_forwards_a_uri_as_middleware_has_rewr
         });
         Router::new().fallback_service(rewrite.layer(rooms))
     };
-    let group = Group::new();
-    let (listener, owner) = listen().await;
-    serve(listener, rooms(&group.owner(&owner).await, "owner"));
-    let (listener, other) = listen().await;
-    serve(listener, mount(rooms(&group.bystander(), "other")));
-    let _clock = PacedClock::start();
-    let uri = format!("http://{other}/ROOMS/7").parse().unwrap();
-    let response = client().get(uri).await.unwrap();
-    assert_eq!(status_and_text(response).await.1, "owner /rooms/7 /rooms/7");
+    assert_eq!(ask_other(mount, "/ROOMS/7").await, "owner /rooms/7 /rooms/7");
 }
