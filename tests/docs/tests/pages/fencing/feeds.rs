@@ -11,6 +11,7 @@ use crate::sql::run;
 
 pub(super) const OLD_TOKEN: i64 = 1;
 pub(super) const NEW_TOKEN: i64 = 2;
+pub(super) const DEADLOCK_DETECTED: &str = "40P01";
 
 /// The number of rows that a statement has changed.
 pub(super) type Outcome = sqlx::Result<u64>;
