@@ -29,6 +29,15 @@ impl Database {
         self
     }
 
+    /// Runs a guide's `ALTER ROLE worker` for the tests' role. Other tests share that role, so the
+    /// setting applies only in this database.
+    pub(super) fn alter_role_as_in(&self, guide: &str) {
+        let (_, rest) = guide.split_once("`ALTER ROLE worker ").unwrap();
+        let (setting, _) = rest.split_once('`').unwrap();
+        let name = self.sql("SELECT current_database()");
+        self.sql(&format!(r#"ALTER ROLE CURRENT_USER IN DATABASE "{name}" {setting}"#));
+    }
+
     pub(super) fn url(&self) -> String {
         match self {
             Self::Shared(database) => database.url(),

@@ -8,6 +8,7 @@ use rustix::process::Signal;
 use sqlx::PgPool;
 use tokio::time::sleep;
 
+use super::first_queries::assert_joins_once_it_may_update;
 use super::{GUIDE, INTERVAL, JOB_TIMEOUT, Service, choose_options, repeats};
 use crate::database::Database;
 use crate::said;
@@ -41,6 +42,11 @@ fn ended_jobs(service: &Service) -> usize {
 fn the_guide_quotes_the_tested_job() {
     let quote = format!("```rust,ignore\n{SNIPPET}```");
     assert!(GUIDE.contains(&quote), "the guide lacks:\n{SNIPPET}");
+}
+
+#[test]
+fn the_sender_joins_once_its_role_may_run_the_mark() {
+    assert_joins_once_it_may_update(example::run, &["sent"]);
 }
 
 #[test]
