@@ -12,12 +12,15 @@ use crate::gateway::stand_ins::PgPool;
 use server::Step::{self, Flood, Send, Wait};
 use server::{LOGINS, SCRIPT};
 
+/// All tests share the task's semaphore. If one had to wait for another, its clock would advance.
+const POOL_SIZE: u32 = 100;
+
 mod device {
     use std::time::Duration;
 
     use n_and_i_tokio::{BoxError, tasks::Task};
     use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-    use tokio::{select, time::Instant, time::timeout};
+    use tokio::{select, sync::Semaphore, time::Instant, time::timeout};
 
     use super::server::{Connect, TcpStream};
     use crate::gateway::stand_ins::{PgPool, query, write};

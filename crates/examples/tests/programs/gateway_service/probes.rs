@@ -5,7 +5,7 @@ use std::{thread, time::Duration};
 
 use n_and_i_test_support::{Port, Process, eventually};
 
-use super::{SCHEMA, Site, address, failures, read, send};
+use super::{SCHEMA, Site, address, await_log, failures, read, send};
 use crate::http;
 
 /// Asserts that the worker is live, but is not ready and has not joined its group.
@@ -64,6 +64,15 @@ fn a_release_with_a_wrong_port_logs_the_cause() {
     let url = format!("postgres://gateway@{}/gateway", address(&closed));
     let worker = Process::start(site.command("").env("POSTGRES_URL", url));
     assert_refused(&site, worker, "Connection refused");
+}
+
+#[test]
+fn a_release_that_redis_does_not_register_is_not_ready() {
+    let site = Site::with_devices(1);
+    site.redis.command::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    let worker = site.start_worker();
+    await_log(&worker, "registration failed");
+    assert_waiting(&site);
 }
 
 #[test]
