@@ -17,11 +17,11 @@ use super::procedures::worker::Worker;
 use super::{Counters, Version, counters, save, sum, version_of};
 use crate::{Database, ask, comes_true, execute, pooler, waiting_for};
 
-/// The version that release 0.4.2 loads and compares.
-const VERSION_OF_0_4_2: &str = "(stored.version # hashtextextended(stored.value::text, 0))";
-/// The statements with which release 0.4.2 saves the key 7. `$1` is the expected version, `$2` the
-/// value, and `$VERSION` stands for [`VERSION_OF_0_4_2`].
-const SAVE_OF_0_4_2: &str =
+/// The version that the last release loads and compares.
+const VERSION_OF_LAST_RELEASE: &str = "(stored.version # hashtextextended(stored.value::text, 0))";
+/// The statements with which the last release saves the key 7. `$1` is the expected version, `$2` the
+/// value, and `$VERSION` stands for [`VERSION_OF_LAST_RELEASE`].
+const SAVE_OF_LAST_RELEASE: &str =
     "SELECT WHERE set_config('n_and_i.values', ARRAY[E'$2']::text[]::text, true) IS NULL;
     WITH writes AS (
         SELECT given.*, given.version IS NOT DISTINCT FROM
@@ -185,11 +185,11 @@ impl Additions {
         .await;
     }
 
-    async fn by_storage_of_0_4_2(&self, pool: &PgPool) {
+    async fn by_storage_of_last_release(&self, pool: &PgPool) {
         let load = format!(
-            "SELECT {VERSION_OF_0_4_2} || ' ' || value::text::int + 1 FROM counters AS stored"
+            "SELECT {VERSION_OF_LAST_RELEASE} || ' ' || value::text::int + 1 FROM counters AS stored"
         );
-        let save = SAVE_OF_0_4_2.replace("$VERSION", VERSION_OF_0_4_2);
+        let save = SAVE_OF_LAST_RELEASE.replace("$VERSION", VERSION_OF_LAST_RELEASE);
         self.make(async || {
             let loaded = ask(pool, &load).await;
             let (from, value) = loaded.split_once(' ').unwrap();
@@ -255,11 +255,11 @@ async fn two_storages_and_psql_lose_no_addition_to_one_key_directly_or_through_p
 }
 
 #[tokio::test]
-async fn no_addition_is_lost_beside_psql_and_a_storage_of_0_4_2() {
+async fn no_addition_is_lost_beside_psql_and_a_storage_of_the_last_release() {
     let (database, pool) = database_with_a_counter().await;
     let additions = Additions::default();
     let add_beside = async |update: &str| {
-        let saves = join(additions.by_storage(&pool), additions.by_storage_of_0_4_2(&pool));
+        let saves = join(additions.by_storage(&pool), additions.by_storage_of_last_release(&pool));
         additions.by_psql_during(&database, &database.url(), update, saves).await;
         additions.assert_stored(&pool).await;
     };
