@@ -3,6 +3,7 @@
 //! fred's own reconnects wait for a delay, cannot be interrupted, and hold commands back. So the
 //! registry's clients never reconnect. After a failure, the next request makes a new client.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use fred::clients::Client;
@@ -12,16 +13,21 @@ use fred::types::{ClusterHash, CustomCommand, Resp3Frame, Value};
 use fred::util::redis_keyslot;
 use futures_util::FutureExt;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
 use crate::runtime::AbortOnDrop;
+
+/// How long a client may take to answer after [`SingleUseClient::end_if_silent`].
+const SILENCE_LIMIT: Duration = Duration::from_secs(3);
 
 /// A client that ends with its first broken connection, or when it is dropped.
 pub(crate) struct SingleUseClient {
     pub(crate) fred: Client,
     /// The sender is dropped when the client has ended.
     status: watch::Receiver<Status>,
+    /// Asks the client's task to check that the server still answers.
+    doubt: Arc<Notify>,
     started: Instant,
 }
 
@@ -38,8 +44,9 @@ impl SingleUseClient {
     /// The attempt is overdue after `timeout`, but continues.
     pub(crate) fn start(fred: Client, model: Client, timeout: Duration, runtime: &Handle) -> Self {
         let (sender, status) = watch::channel(Status::Connecting);
-        runtime.spawn(drive(fred.clone(), model, timeout, sender));
-        Self { fred, status, started: Instant::now() }
+        let doubt = Arc::new(Notify::new());
+        runtime.spawn(drive(fred.clone(), model, timeout, sender, Arc::clone(&doubt)));
+        Self { fred, status, doubt, started: Instant::now() }
     }
 
     pub(crate) fn age(&self) -> Duration {
@@ -59,6 +66,11 @@ impl SingleUseClient {
             Status::Failed(error) => Some(error.clone()),
             _ => None,
         }
+    }
+
+    /// Ends the client, unless the server answers a `PING` within [`SILENCE_LIMIT`].
+    pub(crate) fn end_if_silent(&self) {
+        self.doubt.notify_one();
     }
 
     /// Waits until the attempt has succeeded or failed.
@@ -102,7 +114,13 @@ impl SingleUseClient {
 }
 
 /// Runs the client until it ends, or its [`SingleUseClient`] is dropped.
-async fn drive(client: Client, model: Client, timeout: Duration, status: watch::Sender<Status>) {
+async fn drive(
+    client: Client,
+    model: Client,
+    timeout: Duration,
+    status: watch::Sender<Status>,
+    doubt: Arc<Notify>,
+) {
     // With another resolver, the same name could lead to another server, where workers would form a
     // second group. The service may call `set_resolver` after it has created the registry, so copy
     // the resolver for each client. fred has no documented way to read it.
@@ -111,12 +129,14 @@ async fn drive(client: Client, model: Client, timeout: Duration, status: watch::
     let mut connected = Box::pin(client.wait_for_connect().fuse());
     _ = (&mut connected).now_or_never();
     let mut overdue = Box::pin(sleep(timeout).fuse());
+    let mut silence = Box::pin(wait_for_silence(&client, &doubt));
     let mut task = AbortOnDrop(client.connect());
     loop {
         let is_connecting = matches!(*status.borrow(), Status::Connecting);
         let next = tokio::select! {
             biased;
             () = status.closed() => break,
+            () = &mut silence => break,
             result = &mut connected => result.map_or_else(Status::Failed, |()| Status::Open),
             () = &mut overdue, if is_connecting => Status::Overdue,
             ended = &mut task.0 => {
@@ -135,6 +155,18 @@ async fn drive(client: Client, model: Client, timeout: Duration, status: watch::
     task.0.abort();
     _ = (&mut task.0).await;
     client.inner().abort_credential_refresh_task();
+}
+
+/// Sends a `PING` for each doubt, and returns once the server has not answered in time.
+///
+/// fred's `unresponsive.max_timeout` is not enough, because each command restarts its timer.
+async fn wait_for_silence(client: &Client, doubt: &Notify) {
+    loop {
+        doubt.notified().await;
+        if tokio::time::timeout(SILENCE_LIMIT, client.ping::<Value>(None)).await.is_err() {
+            return;
+        }
+    }
 }
 
 #[cfg(test)]
