@@ -9,6 +9,7 @@ use std::time::Duration;
 use fred::clients::Client;
 use fred::error::{Error, ErrorKind};
 use fred::interfaces::ClientLike;
+use fred::types::config::{Config, ConnectionConfig};
 use fred::types::{ClusterHash, CustomCommand, Resp3Frame, Value};
 use fred::util::redis_keyslot;
 use futures_util::FutureExt;
@@ -28,7 +29,7 @@ pub(crate) struct SingleUseClient {
     status: watch::Receiver<Status>,
     /// Asks the client's task to check that the server still answers.
     doubt: Arc<Notify>,
-    started: Instant,
+    pub(crate) started: Instant,
 }
 
 enum Status {
@@ -40,17 +41,26 @@ enum Status {
 }
 
 impl SingleUseClient {
-    /// Starts to connect `fred`, which must have no reconnect policy, with the resolver of `model`.
-    /// The attempt is overdue after `timeout`, but continues.
-    pub(crate) fn start(fred: Client, model: Client, timeout: Duration, runtime: &Handle) -> Self {
+    /// Starts to connect with `config`, and with the timeouts and the resolver of `model`. The
+    /// attempt is overdue after `timeout`, but continues.
+    pub(crate) fn start(config: Config, model: &Client, timeout: Duration, on: &Handle) -> Self {
+        // Without a reconnect policy, fred would otherwise make no attempt at all.
+        let config = Config { fail_fast: true, ..config };
+        let connection = ConnectionConfig {
+            // Each command is sent at most once.
+            max_command_attempts: 1,
+            max_redirections: 0,
+            // A full buffer would refuse requests.
+            max_command_buffer_len: 0,
+            ..model.connection_config().clone()
+        };
+        // Leave out the model's `PerformanceConfig`. Its timeout for commands would start a timer
+        // in the request's task, which panics outside Tokio.
+        let fred = Client::new(config, None, Some(connection), None);
         let (sender, status) = watch::channel(Status::Connecting);
         let doubt = Arc::new(Notify::new());
-        runtime.spawn(drive(fred.clone(), model, timeout, sender, Arc::clone(&doubt)));
+        on.spawn(drive(fred.clone(), model.clone(), timeout, sender, Arc::clone(&doubt)));
         Self { fred, status, doubt, started: Instant::now() }
-    }
-
-    pub(crate) fn age(&self) -> Duration {
-        self.started.elapsed()
     }
 
     pub(crate) fn is_open(&self) -> bool {
@@ -150,8 +160,8 @@ async fn drive(
         _ = status.send(next);
     }
     // An abort skips fred's clean-up, so its task that refreshes credentials would run for ever.
-    // `quit` would stop that task only while it sleeps, and not while it waits for a stalled server.
-    // Await the client's task first, or it could still start a refresh.
+    // `quit` would stop that task only while it sleeps, and not while it waits for a stalled
+    // server. Await the client's task first, or it could still start a refresh.
     task.0.abort();
     _ = (&mut task.0).await;
     client.inner().abort_credential_refresh_task();
@@ -181,9 +191,9 @@ mod tests {
     async fn a_command_fails_if_the_client_has_ended() {
         let closed = Port::claim();
         let config = Config::from_url(&format!("redis://127.0.0.1:{}", closed.number())).unwrap();
-        let fred = Builder::from_config(config).build().unwrap();
+        let model = Builder::from_config(config.clone()).build().unwrap();
         let minute = Duration::from_secs(60);
-        let client = SingleUseClient::start(fred.clone(), fred, minute, &Handle::current());
+        let client = SingleUseClient::start(config, &model, minute, &Handle::current());
         client.opened().await.unwrap_err();
         let reply = tokio::time::timeout(minute, client.send("PING", "", Vec::new())).await;
         reply.expect("the command must not hang").unwrap_err();

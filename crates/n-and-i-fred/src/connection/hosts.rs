@@ -9,7 +9,18 @@ use fred::clients::Client;
 use fred::interfaces::{ClientLike, ClusterInterface, ServerInterface};
 use fred::types::config::{ClusterDiscoveryPolicy, Server, ServerConfig};
 
-pub(crate) struct Hosts {
+/// Returns whether every other attempt must leave the discovered hosts out, given a client that the
+/// service has configured.
+///
+/// In a cluster with TLS, that client may have `TlsHostMapping::DefaultHost`. fred then expects
+/// each certificate to have the name of the host that it has asked first, which fails if that host
+/// is a discovered IP address. We cannot read the mapping, because it exists only with fred's TLS
+/// features. `connect` never sets it, so its attempts must not alternate.
+pub(crate) fn must_alternate(client: &Client) -> bool {
+    client.is_clustered() && client.client_config().uses_tls()
+}
+
+pub(super) struct Hosts {
     /// The client that knows the current sentinels or nodes. It is the last client that has
     /// connected, or else the one whose settings the registry copies.
     informed: Client,
@@ -20,24 +31,12 @@ pub(crate) struct Hosts {
 }
 
 impl Hosts {
-    /// For the client that `connect` has built from a URL.
-    pub(crate) fn of_url(client: &Client) -> Self {
-        Self { informed: client.clone(), asks_discovered: false, alternates: false }
-    }
-
-    /// For a client that the service has configured.
-    ///
-    /// In a cluster with TLS, that client may have `TlsHostMapping::DefaultHost`. fred then expects
-    /// each certificate to have the name of the host that it has asked first, which fails if that
-    /// host is a discovered IP address. We cannot read the mapping, because it exists only with
-    /// fred's TLS features. So the attempts alternate in every such cluster.
-    pub(crate) fn of_service(client: &Client) -> Self {
-        let alternates = client.is_clustered() && client.client_config().uses_tls();
-        Self { alternates, ..Self::of_url(client) }
+    pub(super) fn new(model: &Client, alternates: bool) -> Self {
+        Self { informed: model.clone(), asks_discovered: false, alternates }
     }
 
     /// Sets the hosts for the next attempt, given the configured ones.
-    pub(crate) fn choose(&self, server: &mut ServerConfig) {
+    pub(super) fn choose(&self, server: &mut ServerConfig) {
         if let ServerConfig::Sentinel { hosts, .. }
         | ServerConfig::Clustered { hosts, policy: ClusterDiscoveryPolicy::UseCache } = server
             && self.asks_discovered
@@ -74,14 +73,11 @@ mod tests {
 
     use super::*;
     use crate::connection::Connections;
-    use crate::dialer::Dialer;
 
     /// The test never yields to the runtime, so each attempt stays pending, and opens no socket.
     #[tokio::test]
     async fn only_attempts_that_outlive_their_request_alternate() {
-        let client = Client::default();
-        let hosts = Hosts { alternates: true, ..Hosts::of_url(&client) };
-        let connections = Connections::new(hosts, Dialer::new(client));
+        let connections = Connections::new(&Client::default(), true);
         for expected in [true, false, true] {
             for _ in 0..2 {
                 assert!(connections.get(Duration::ZERO).now_or_never().is_none());

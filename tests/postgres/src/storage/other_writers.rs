@@ -19,8 +19,8 @@ use crate::{Database, ask, comes_true, execute, pooler, waiting_for};
 
 /// The version that the last release loads and compares.
 const VERSION_OF_LAST_RELEASE: &str = "(stored.version # hashtextextended(stored.value::text, 0))";
-/// The statements with which the last release saves the key 7. `$1` is the expected version, `$2` the
-/// value, and `$VERSION` stands for [`VERSION_OF_LAST_RELEASE`].
+/// The statements with which the last release saves the key 7. `$1` is the expected version, `$2`
+/// the value, and `$VERSION` stands for [`VERSION_OF_LAST_RELEASE`].
 const SAVE_OF_LAST_RELEASE: &str =
     "SELECT WHERE set_config('n_and_i.values', ARRAY[E'$2']::text[]::text, true) IS NULL;
     WITH writes AS (
