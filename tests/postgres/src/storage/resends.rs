@@ -3,6 +3,7 @@
 use std::assert_matches;
 use std::fmt::Debug;
 use std::pin::pin;
+use std::time::Duration;
 
 use n_and_i::{SaveError, Storage};
 use n_and_i_test_support::{FailsAt, FaultProxy, eventually_async, failing_pooler};
@@ -159,6 +160,18 @@ async fn a_pooler_that_refuses_statements_fails_a_call_without_further_logins() 
     assert_eq!(format!("{saved:?}"), format!("Err(Rejected({NO_SERVER:?}))"));
     assert_eq!(setup.storage.load(&7).await.unwrap_err().to_string(), NO_SERVER);
     assert!(setup.proxy.connections() < 10, "{:?}", setup.proxy);
+}
+
+/// A slow login ends as a kept handshake, so its connection counts as reused, and gets a ping.
+#[tokio::test]
+async fn a_pooler_that_refuses_the_ping_after_a_slow_login_fails_a_call_without_further_logins() {
+    let setup = Setup::new().await;
+    setup.begin_outage(FailsAt::Query);
+    setup.proxy.delay_new(Duration::from_millis(1200));
+    setup.database.end_sessions().await;
+    let saved = save(&setup.storage, 7, 1, None).await;
+    assert_eq!(format!("{saved:?}"), format!("Err(Rejected({NO_SERVER:?}))"));
+    assert!(setup.proxy.connections() < 8, "{:?}", setup.proxy);
 }
 
 /// If a message crashes the server, each copy crashes it again.
