@@ -9,18 +9,18 @@ use std::time::Duration;
 use fred::clients::Client;
 use fred::error::{Error, ErrorKind};
 use fred::interfaces::ClientLike;
-use fred::types::config::{Config, ConnectionConfig};
+use fred::types::config::Config;
 use fred::types::{ClusterHash, CustomCommand, Resp3Frame, Value};
 use fred::util::redis_keyslot;
 use futures_util::FutureExt;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::runtime::AbortOnDrop;
 
 /// How long a client may take to answer after [`SingleUseClient::end_if_silent`].
-const SILENCE_LIMIT: Duration = Duration::from_secs(3);
+const SILENCE_LIMIT: Duration = Duration::from_secs(4);
 
 /// A client that ends with its first broken connection, or when it is dropped.
 pub(crate) struct SingleUseClient {
@@ -46,14 +46,19 @@ impl SingleUseClient {
     pub(crate) fn start(config: Config, model: &Client, timeout: Duration, on: &Handle) -> Self {
         // Without a reconnect policy, fred would otherwise make no attempt at all.
         let config = Config { fail_fast: true, ..config };
-        let connection = ConnectionConfig {
-            // Each command is sent at most once.
-            max_command_attempts: 1,
-            max_redirections: 0,
-            // A full buffer would refuse requests.
-            max_command_buffer_len: 0,
-            ..model.connection_config().clone()
-        };
+        let mut connection = model.connection_config().clone();
+        // Each command is sent at most once.
+        connection.max_command_attempts = 1;
+        connection.max_redirections = 0;
+        // A full buffer would refuse requests.
+        connection.max_command_buffer_len = 0;
+        // A worker's request timeout can equal this limit. Let the request time out first, because
+        // the `PING` of `end_if_silent` then restarts fred's timer. Otherwise a brief stall would
+        // need a new connection, which can reach a wrong sentinel.
+        if config.server.is_sentinel() {
+            let limit = &mut connection.unresponsive.max_timeout;
+            *limit = limit.map(|limit| limit.saturating_add(limit / 4));
+        }
         // Leave out the model's `PerformanceConfig`. Its timeout for commands would start a timer
         // in the request's task, which panics outside Tokio.
         let fred = Client::new(config, None, Some(connection), None);
@@ -173,9 +178,7 @@ async fn drive(
 async fn wait_for_silence(client: &Client, doubt: &Notify) {
     loop {
         doubt.notified().await;
-        if tokio::time::timeout(SILENCE_LIMIT, client.ping::<Value>(None)).await.is_err() {
-            return;
-        }
+        let Ok(_) = timeout(SILENCE_LIMIT, client.ping::<Value>(None)).await else { return };
     }
 }
 
@@ -186,6 +189,19 @@ mod tests {
 
     use super::*;
 
+    #[tokio::test]
+    async fn with_sentinels_a_request_times_out_before_an_equal_limit_for_an_unresponsive_server() {
+        let second = Duration::from_secs(1);
+        let config = Config::from_url("redis-sentinel://127.0.0.1?sentinelServiceName=a").unwrap();
+        let mut builder = Builder::from_config(config.clone());
+        builder.with_connection_config(|config| config.unresponsive.max_timeout = Some(second));
+        // The test never yields to the runtime, so the client opens no socket.
+        let client =
+            SingleUseClient::start(config, &builder.build().unwrap(), second, &Handle::current());
+        let limit = client.fred.connection_config().unresponsive.max_timeout;
+        assert_eq!(limit, Some(second * 5 / 4));
+    }
+
     /// A client can end after a request has borrowed it.
     #[tokio::test]
     async fn a_command_fails_if_the_client_has_ended() {
@@ -195,7 +211,7 @@ mod tests {
         let minute = Duration::from_secs(60);
         let client = SingleUseClient::start(config, &model, minute, &Handle::current());
         client.opened().await.unwrap_err();
-        let reply = tokio::time::timeout(minute, client.send("PING", "", Vec::new())).await;
+        let reply = timeout(minute, client.send("PING", "", Vec::new())).await;
         reply.expect("the command must not hang").unwrap_err();
     }
 }
