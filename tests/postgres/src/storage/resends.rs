@@ -162,7 +162,20 @@ async fn a_pooler_that_refuses_statements_fails_a_call_without_further_logins() 
     assert!(setup.proxy.connections() < 10, "{:?}", setup.proxy);
 }
 
-/// A slow login ends as a kept handshake, so its connection counts as reused, and gets a ping.
+/// If logins are slow, each one ends as a kept handshake, and a resend would double the wait.
+#[tokio::test]
+async fn a_message_that_a_pooler_refuses_after_a_kept_handshake_is_not_resent() {
+    let setup = Setup::new().await;
+    setup.begin_outage(FailsAt::Query);
+    // The first of these calls closes the idle connection, and the second leaves a handshake.
+    setup.send_one_message(setup.storage.load(&1)).await;
+    setup.send_one_message(setup.storage.load(&2)).await;
+    setup.proxy.silence_new(true);
+    let saved = save(&setup.storage, 7, 1, None).await;
+    assert_eq!(format!("{saved:?}"), format!("Err(Rejected({NO_SERVER:?}))"));
+}
+
+/// A slow login ends as a kept handshake, so its connection gets a ping before a resend.
 #[tokio::test]
 async fn a_pooler_that_refuses_the_ping_after_a_slow_login_fails_a_call_without_further_logins() {
     let setup = Setup::new().await;
